@@ -4,6 +4,9 @@
 //!
 //! For a removal, only the unlink is ordered. Freeing the content can be slow, so the file stays open until a second
 //! job closes it. No fsync waits for that, and a name that a new file has reused is never unlinked.
+//!
+//! The job is either healthy or failed (`has_disk_failed`). An error in `Order::Sync`, `Persist` or `SyncDir` makes it
+//! failed. It then skips `Sync` and `Persist`, and refuses `Pin`, until `Order::Trust` makes it healthy again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -113,11 +116,14 @@ pub enum Order {
     Trust,
 }
 
+/// The progress and the results that the job publishes to the node.
 #[derive(Default)]
 struct Shared {
     /// Has the job exited?
     is_gone: AtomicBool,
+    /// The number of orders executed.
     done: AtomicU64,
+    /// The commit epoch and the propagation offset up to which all writes are durable.
     epoch: AtomicU64,
     offset: AtomicU64,
     /// The reason for the latest failure since the last poll.
@@ -173,6 +179,7 @@ impl Background {
     /// Submits the manifest that lists a new incremental file.
     pub(crate) fn list_new_file(&mut self, manifest: NewManifest) {
         self.send(Order::Persist(manifest));
+        // Earlier fsyncs concern the previous file. Orders are numbered from 1, so zero matches none.
         self.sync_order = 0;
         self.listing_order = Some(self.sent);
     }
@@ -184,12 +191,17 @@ impl Background {
 
     /// Ends `is_listing` if the first `done` orders include that manifest. Returns whether it did.
     pub(crate) fn take_listed(&mut self, done: u64) -> bool {
-        self.listing_order.take_if(|order| done >= *order).is_some()
+        let is_listed = self.listing_order.is_some_and(|order| done >= order);
+        if is_listed {
+            self.listing_order = None;
+        }
+        is_listed
     }
 
     /// Whether the job's current order is an fsync of the open incremental file.
     pub(crate) fn is_syncing(&self) -> bool {
-        self.done() + 1 == self.sync_order
+        let current_order = self.done() + 1;
+        current_order == self.sync_order
     }
 
     /// Has the job exited because of a bug? Its pending orders will never be executed.
@@ -251,21 +263,24 @@ pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Creates the hard links and the manifest of a backup, and makes their directory entries durable.
 fn pin(disk: &dyn Disk, pin: &Pin) -> Result<(), PinFailure> {
     for (from, to) in &pin.links {
-        disk.link(from, to).map_err(|error| {
+        if let Err(error) = disk.link(from, to) {
             let why = reason(&error);
             crate::base::log::warning(&format!(
                 "BACKUP: can't hard-link {} into {}: {why}",
                 from.display(),
                 to.display()
             ));
-            PinFailure::Link
-        })?;
+            return Err(PinFailure::Link);
+        }
     }
-    let persisted = pin.manifest.as_ref().map_or(Ok(()), |manifest| manifest.persist(disk));
-    let named = persisted.and_then(|()| disk.sync_dir(&pin.dir)).and_then(|()| disk.sync_dir(parent(&pin.dir)));
-    named.map_err(|_| PinFailure::Manifest)
+    if let Some(manifest) = &pin.manifest {
+        manifest.persist(disk).map_err(|_| PinFailure::Manifest)?;
+    }
+    disk.sync_dir(&pin.dir).map_err(|_| PinFailure::Manifest)?;
+    disk.sync_dir(parent(&pin.dir)).map_err(|_| PinFailure::Manifest)
 }
 
 struct BackgroundJob {
@@ -327,8 +342,10 @@ impl BackgroundJob {
 
     fn remove(&self, paths: &[PathBuf]) {
         // An obsolete file that is missing or cannot be removed is harmless.
-        for content in paths.iter().filter_map(|path| self.disk.unlink(path).ok()) {
-            self.free(content);
+        for path in paths {
+            if let Ok(content) = self.disk.unlink(path) {
+                self.free(content);
+            }
         }
     }
 
@@ -337,12 +354,10 @@ impl BackgroundJob {
         let _ = self.removed.send(content);
     }
 
+    /// Installs the files of a rewrite. The obsolete files are removed only after the new manifest is durable.
     fn commit(&mut self, commit: &Commit) -> io::Result<()> {
         let dir = parent(&commit.manifest.path);
-        let mut renames = commit.renames.iter();
-        let renamed = renames.try_for_each(|(from, to)| self.disk.rename(from, to));
-        let synced = renamed.and_then(|()| sync_names(&*self.disk, dir));
-        if let Err(error) = synced.and_then(|()| commit.manifest.install_manifest(&*self.disk)) {
+        if let Err(error) = install_files(&*self.disk, commit) {
             // No manifest lists these files, so remove them: they would remain as an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
@@ -354,7 +369,11 @@ impl BackgroundJob {
         // Do not remove unconfirmed files in another directory, or files whose names this commit has reused. CONFIG SET
         // may have changed the directory, and file numbers restart after a backup has removed its AOF.
         self.unconfirmed.retain(|path| parent(path) == dir && !installed.contains(path));
-        self.disk.sync_dir(dir).inspect_err(|_| self.unconfirmed.extend(installed))?;
+        if let Err(error) = self.disk.sync_dir(dir) {
+            // A crash may now leave either manifest, so the files of both must stay.
+            self.unconfirmed.extend(installed);
+            return Err(error);
+        }
         self.remove(&self.unconfirmed);
         self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
@@ -370,6 +389,16 @@ impl BackgroundJob {
         }
         Ok(())
     }
+}
+
+/// Gives the files of a rewrite their final names, makes those names durable, and then installs the manifest that lists
+/// them. After an error, the old manifest is still in effect.
+fn install_files(disk: &dyn Disk, commit: &Commit) -> io::Result<()> {
+    for (from, to) in &commit.renames {
+        disk.rename(from, to)?;
+    }
+    sync_names(disk, parent(&commit.manifest.path))?;
+    commit.manifest.install_manifest(disk)
 }
 
 impl Job for BackgroundJob {
@@ -399,6 +428,7 @@ impl Drop for BackgroundJob {
     }
 }
 
+/// Closes unlinked files, which makes the file system free their content.
 struct FreeingJob {
     contents: Receiver<Unlinked>,
 }
@@ -407,7 +437,10 @@ impl Job for FreeingJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.contents, wait) {
-                Received::Item(content) => drop(contain_panic(|| drop(content))),
+                Received::Item(content) => {
+                    // A panic while one file is closed must not stop the job.
+                    let _ = contain_panic(|| drop(content));
+                }
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
             }

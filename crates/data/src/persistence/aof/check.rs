@@ -41,8 +41,14 @@ enum Found {
     Truncated,
 }
 
-/// The data after an RDB preamble: the buffered bytes, the remaining stream, and the start offset.
-type Tail = (Vec<u8>, Box<dyn Read + Send>, u64);
+/// The commands of a file, which follow its RDB preamble if it has one.
+struct Tail {
+    /// The first bytes, which were read together with the preamble.
+    buffered: Vec<u8>,
+    stream: Box<dyn Read + Send>,
+    /// The file offset at which the commands start.
+    offset: u64,
+}
 
 /// Stops the check with this exit code.
 struct End(u8);
@@ -79,7 +85,8 @@ impl<'a> Check<'a> {
             return 1;
         }
         let first = head.split(|&byte| byte == b'\n').find(|line| line.first() != Some(&b'#'));
-        let result = if first.is_some_and(|line| line.starts_with(b"file")) {
+        let is_manifest = first.is_some_and(|line| line.starts_with(b"file"));
+        let result = if is_manifest {
             self.all(path)
         } else {
             self.console.show("Start checking Old-Style AOF\n");
@@ -91,18 +98,22 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Checks the manifest at `path`, and each file that a server would load from it.
     fn all(&mut self, path: &Path) -> Result<(), End> {
         self.console.show("Start checking Multi Part AOF\n");
         let text = crate::base::disk::read_all(self.disk, path).map_err(|_| End(1))?;
-        let manifest = Manifest::parse(&text).map_err(|bad| {
-            for line in bad.report().iter() {
-                self.console.show(&format!("{line}\n"));
+        let manifest = match Manifest::parse(&text) {
+            Ok(manifest) => manifest,
+            Err(bad) => {
+                for line in bad.report() {
+                    self.console.show(&format!("{line}\n"));
+                }
+                return Err(End(1));
             }
-            End(1)
-        })?;
-        let place = |name: &[u8]| -> PathBuf { path.with_file_name(path_of(name)) };
+        };
+        let path_beside_manifest = |name: &[u8]| -> PathBuf { path.with_file_name(path_of(name)) };
         if let Some(base) = &manifest.base {
-            let path = place(&base.name);
+            let path = path_beside_manifest(&base.name);
             let mut head = Vec::new();
             // A failure to open the file is reported below.
             let _ = self.disk.open(&path).and_then(|file| file.take(6).read_to_end(&mut head));
@@ -111,16 +122,17 @@ impl<'a> Check<'a> {
             self.console.show(&format!("Start to check BASE AOF ({format} format).\n"));
             self.file("BASE AOF", &path, is_rdb, manifest.incremental.is_empty())?;
         }
-        if let Some((last, _)) = manifest.incremental.split_last() {
+        if let Some(last) = manifest.incremental.last() {
             self.console.show("Start to check INCR files.\n");
             for file in &manifest.incremental {
-                self.file("INCR AOF", &place(&file.name), false, file == last)?;
+                self.file("INCR AOF", &path_beside_manifest(&file.name), false, file == last)?;
             }
         }
         self.console.show("All AOF files and manifest are valid\n");
         Ok(())
     }
 
+    /// Checks one file, and prints the result under `label`.
     fn file(&mut self, label: &str, path: &Path, is_rdb: bool, is_last: bool) -> Result<(), End> {
         let name = name_of(path);
         let found = self.one(path, &name, is_rdb, is_last)?;
@@ -132,11 +144,14 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
+    /// Prints `text`, and returns the value that stops the check with exit code 1.
     fn fail(&mut self, text: &str) -> End {
         self.console.show(text);
         End(1)
     }
 
+    /// Finds the valid prefix of one file, and truncates the file if the mode asks for that. Only the last file of an
+    /// AOF may be truncated.
     fn one(&mut self, path: &Path, name: &str, is_rdb: bool, is_last: bool) -> Result<Found, End> {
         let opened = self.disk.size(path).and_then(|size| Ok((size, self.disk.open(path)?)));
         let (size, stream) = opened.map_err(|error| {
@@ -145,15 +160,18 @@ impl<'a> Check<'a> {
         if size == 0 {
             return Ok(Found::Empty);
         }
-        let (rest, stream, begin) = if is_rdb { self.preamble(path, stream, size)? } else { (Vec::new(), stream, 0) };
+        let tail =
+            if is_rdb { self.preamble(path, stream, size)? } else { Tail { buffered: Vec::new(), stream, offset: 0 } };
         let mut scan = Scan {
-            source: BufReader::new(Box::new(io::Cursor::new(rest).chain(stream))),
-            at: begin,
-            mark: begin,
+            source: BufReader::new(Box::new(io::Cursor::new(tail.buffered).chain(tail.stream))),
+            at: tail.offset,
+            mark: tail.offset,
+            valid: tail.offset,
             line: self.line,
         };
         let until = if let Mode::TruncateTo(time) = self.mode { Some(time) } else { None };
-        let (valid, problem) = scan.run(begin, until);
+        let problem = scan.run(until).err();
+        let valid = scan.valid;
         self.line = scan.line;
         match problem {
             Some(Problem::Later) => return self.truncate_to_time(path, name, valid, is_last),
@@ -167,7 +185,9 @@ impl<'a> Check<'a> {
             None => {}
         }
         let excess = size.saturating_sub(valid);
-        if let (0, Some(time)) = (excess, until) {
+        if excess == 0
+            && let Some(time) = until
+        {
             self.console.show(&format!("Truncate nothing in AOF {name} to timestamp {time}\n"));
             return Ok(Found::Valid);
         }
@@ -184,6 +204,12 @@ impl<'a> Check<'a> {
         if !is_last {
             return Err(self.fail(&format!("Failed to truncate AOF {name} because it is not the last file\n")));
         }
+        self.truncate_if_confirmed(path, name, size, valid)
+    }
+
+    /// Truncates a file of `size` bytes to its first `valid` bytes, if the operator agrees.
+    fn truncate_if_confirmed(&mut self, path: &Path, name: &str, size: u64, valid: u64) -> Result<Found, End> {
+        let excess = size - valid;
         self.console.show(&format!(
             "This will shrink the AOF {name} from {size} bytes, with {excess} bytes, to {valid} bytes\nContinue? [y/N]: "
         ));
@@ -196,6 +222,8 @@ impl<'a> Check<'a> {
         }
     }
 
+    /// Truncates a file to the `valid` bytes that precede the requested time. This ends the whole check, so success is
+    /// returned as `Err(End(0))`.
     fn truncate_to_time(&mut self, path: &Path, name: &str, valid: u64, is_last: bool) -> Result<Found, End> {
         let Mode::TruncateTo(time) = self.mode else { return Ok(Found::Valid) };
         if !is_last {
@@ -222,13 +250,15 @@ impl<'a> Check<'a> {
         let console = &mut *self.console;
         let now = self.options.now;
         let path = path.display().to_string();
-        if !rdb::check::check(&mut loader, &path, now, &mut |line| console.show(&format!("{line}\n"))) {
+        let is_valid = rdb::check::check(&mut loader, &path, now, &mut |line| console.show(&format!("{line}\n")));
+        if !is_valid {
             return Err(self.fail("RDB preamble of AOF file is not sane, aborting.\n"));
         }
         self.console.show("RDB preamble is OK, proceeding with AOF tail...\n");
         let offset = loader.offset();
-        let (rest, stream) = loader.into_reader().into_rest();
-        Ok((rest, stream.unwrap_or_else(|| Box::new(io::empty())), offset))
+        let (buffered, stream) = loader.into_reader().into_rest();
+        let stream = stream.unwrap_or_else(|| Box::new(io::empty()));
+        Ok(Tail { buffered, stream, offset })
     }
 }
 
@@ -244,67 +274,78 @@ enum Problem {
     Later,
 }
 
+impl Problem {
+    fn read_error(offset: u64, error: &io::Error) -> Problem {
+        Problem::At(offset, format!("Reading failed: {}", reason(error)))
+    }
+}
+
+/// The parts that a scan keeps of the bytes that it has skipped.
+struct Skipped {
+    prefix: Vec<u8>,
+    /// The last two bytes, which are the line ending of a valid argument.
+    ending: [u8; 2],
+    /// The number of bytes consumed.
+    len: u64,
+}
+
 /// A scan of one file.
 struct Scan {
     source: BufReader<Box<dyn Read>>,
+    /// The file offset of the next byte to read.
     at: u64,
     /// The file offset at which the last read began.
     mark: u64,
+    /// The length of the valid prefix so far, which excludes an unfinished transaction.
+    valid: u64,
     line: u64,
 }
 
 impl Scan {
-    /// Returns the length of the valid prefix, and the problem that follows it.
-    fn run(&mut self, begin: u64, until: Option<i64>) -> (u64, Option<Problem>) {
-        let mut valid = begin;
+    /// Advances `valid` to the end of the file, or to the first problem. A timestamp after `until` counts as a problem.
+    fn run(&mut self, until: Option<i64>) -> Result<(), Problem> {
         let mut in_multi = false;
         loop {
             if !in_multi {
-                valid = self.at;
+                self.valid = self.at;
             }
-            let first = match self.source.fill_buf() {
-                Ok(bytes) => bytes.first().copied(),
-                Err(error) => {
-                    return (valid, Some(Problem::At(self.at, format!("Reading failed: {}", reason(&error)))));
-                }
-            };
-            let problem = match first {
+            let buffered = self.source.fill_buf().map_err(|error| Problem::read_error(self.at, &error))?;
+            match buffered.first() {
                 None if in_multi => {
-                    Some(Problem::At(self.mark, "Reached EOF before reading EXEC for MULTI".to_owned()))
+                    return Err(Problem::At(self.mark, "Reached EOF before reading EXEC for MULTI".to_owned()));
                 }
-                None => return (valid, None),
-                Some(b'#') => self.note(until).err(),
-                Some(b'*') => match self.command() {
-                    Ok(name) if name.eq_ignore_ascii_case(b"multi") && in_multi => {
-                        Some(Problem::Unexpected(self.mark, "MULTI"))
+                None => return Ok(()),
+                Some(b'#') => self.note(until)?,
+                Some(b'*') => {
+                    let name = self.command()?;
+                    if name.eq_ignore_ascii_case(b"multi") {
+                        if in_multi {
+                            return Err(Problem::Unexpected(self.mark, "MULTI"));
+                        }
+                        in_multi = true;
+                    } else if name.eq_ignore_ascii_case(b"exec") {
+                        if !in_multi {
+                            return Err(Problem::Unexpected(self.mark, "EXEC"));
+                        }
+                        in_multi = false;
                     }
-                    Ok(name) if name.eq_ignore_ascii_case(b"exec") && !in_multi => {
-                        Some(Problem::Unexpected(self.mark, "EXEC"))
-                    }
-                    Ok(name) => {
-                        in_multi =
-                            name.eq_ignore_ascii_case(b"multi") || in_multi && !name.eq_ignore_ascii_case(b"exec");
-                        None
-                    }
-                    Err(problem) => Some(problem),
-                },
-                Some(_) => Some(Problem::Format),
-            };
-            if problem.is_some() {
-                return (valid, problem);
+                }
+                Some(_) => return Err(Problem::Format),
             }
         }
     }
 
+    /// Reads a line with its line ending, or the first 64 KiB of a longer one.
     fn read_line(&mut self) -> Result<Vec<u8>, Problem> {
         self.mark = self.at;
         let mut line = Vec::new();
         let result = (&mut self.source).take(64 * 1024).read_until(b'\n', &mut line);
-        result.map_err(|error| Problem::At(self.mark, format!("Reading failed: {}", reason(&error))))?;
+        result.map_err(|error| Problem::read_error(self.mark, &error))?;
         self.at += line.len() as u64;
         Ok(line)
     }
 
+    /// Reads an annotation. Fails with `Problem::Later` if it is a timestamp after `until`.
     fn note(&mut self, until: Option<i64>) -> Result<(), Problem> {
         let begin = self.at;
         let line = self.read_line()?;
@@ -319,11 +360,11 @@ impl Scan {
         }
     }
 
-    /// Reads a line that consists of the prefix `mark` and a number.
-    fn number(&mut self, mark: u8) -> Result<u64, Problem> {
+    /// Reads a line that consists of `prefix` and a number.
+    fn number(&mut self, prefix: u8) -> Result<u64, Problem> {
         let line = self.read_line()?;
-        if line.first() != Some(&mark) {
-            let want = char::from(mark);
+        if line.first() != Some(&prefix) {
+            let want = char::from(prefix);
             let got = line.first().copied().map(char::from);
             return Err(Problem::At(self.mark, format!("Expected prefix '{want}', got: '{}'", got.unwrap_or(' '))));
         }
@@ -333,6 +374,7 @@ impl Scan {
         number.map_err(|_| Problem::At(self.mark, format!("Expected a number, got: {}", line.escape_ascii())))
     }
 
+    /// Checks that `bytes` start with CRLF, and counts the line.
     fn line_end(&mut self, bytes: &[u8]) -> Result<(), Problem> {
         if bytes.starts_with(b"\r\n") {
             self.line += 1;
@@ -347,28 +389,27 @@ impl Scan {
         let count = self.number(b'*')?;
         let mut name = Vec::new();
         for index in 0..count {
+            // The length includes the CRLF after the argument.
             let len = self.number(b'$')?.saturating_add(2);
             self.mark = self.at;
             let kept = if index == 0 { NAME_MAX } else { 0 };
-            let (content, end, got) = self
-                .pass(len, kept)
-                .map_err(|error| Problem::At(self.mark, format!("Reading failed: {}", reason(&error))))?;
+            let skipped = self.pass(len, kept).map_err(|error| Problem::read_error(self.mark, &error))?;
+            let got = skipped.len;
             self.at += got;
             if got < len {
                 return Err(Problem::At(self.mark, format!("Expected to read {len} bytes, got {got} bytes")));
             }
-            self.line_end(&end)?;
+            self.line_end(&skipped.ending)?;
             if index == 0 {
-                name = content;
+                name = skipped.prefix;
                 name.truncate(usize::try_from(len - 2).unwrap_or(usize::MAX));
             }
         }
         Ok(name)
     }
 
-    /// Consumes up to `len` bytes. Returns the first `kept` of them, the last two of them, and the number of bytes
-    /// consumed.
-    fn pass(&mut self, len: u64, kept: usize) -> io::Result<(Vec<u8>, [u8; 2], u64)> {
+    /// Consumes up to `len` bytes, and keeps only the first `kept` and the last two of them.
+    fn pass(&mut self, len: u64, kept: usize) -> io::Result<Skipped> {
         let mut first = Vec::new();
         let mut last = [0; 2];
         let mut got = 0;
@@ -377,18 +418,20 @@ impl Scan {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 bytes => bytes?,
             };
-            let bytes = &bytes[..bytes.len().min(usize::try_from(len - got).unwrap_or(usize::MAX))];
+            let remaining = usize::try_from(len - got).unwrap_or(usize::MAX);
+            let bytes = &bytes[..bytes.len().min(remaining)];
             match bytes {
                 [] => break,
                 [only] => last = [last[1], *only],
                 [.., before, end] => last = [*before, *end],
             }
-            first.extend_from_slice(&bytes[..bytes.len().min(kept - first.len())]);
+            let keep_count = bytes.len().min(kept - first.len());
+            first.extend_from_slice(&bytes[..keep_count]);
             let count = bytes.len();
             self.source.consume(count);
             got += count as u64;
         }
-        Ok((first, last, got))
+        Ok(Skipped { prefix: first, ending: last, len: got })
     }
 }
 

@@ -16,7 +16,9 @@ use crate::persistence::rdb::writer::ByteSink;
 
 /// The prefix of a checksum annotation.
 pub(super) const PREFIX: &[u8] = b"#SUM:";
-const LINE_BYTES: usize = PREFIX.len() + 8 + 2;
+/// An annotation shows the low 32 bits of the digest, in hexadecimal.
+const DIGIT_COUNT: usize = 8;
+const LINE_BYTES: usize = PREFIX.len() + DIGIT_COUNT + 2;
 
 /// The running checksum of the files of an AOF.
 #[derive(Clone, Default)]
@@ -36,6 +38,7 @@ pub struct SharedChecksum(Arc<Mutex<Checksum>>);
 struct HashingReader {
     stream: Box<dyn Read + Send>,
     checksum: SharedChecksum,
+    /// The number of bytes that are still to be hashed.
     left: u64,
 }
 
@@ -66,8 +69,11 @@ impl Checksum {
     pub(crate) fn line(&self) -> [u8; LINE_BYTES] {
         let mut line = *b"#SUM:00000000\r\n";
         let digest = self.digest();
-        for (index, digit) in line[PREFIX.len()..][..8].iter_mut().enumerate() {
-            *digit = b"0123456789abcdef"[(digest >> (28 - 4 * index)) as usize & 15];
+        let digits = &mut line[PREFIX.len()..PREFIX.len() + DIGIT_COUNT];
+        for (index, digit) in digits.iter_mut().enumerate() {
+            let shift = 4 * (DIGIT_COUNT - 1 - index);
+            let nibble = (digest >> shift) & 0xf;
+            *digit = b"0123456789abcdef"[nibble as usize];
         }
         line
     }
@@ -80,7 +86,9 @@ impl Checksum {
             *self = Checksum { preceding: self.preceding, ..Checksum::default() };
         }
         let mut stream = disk.open_at(path, self.len)?;
-        io::copy(&mut stream.by_ref().take(covered - self.len), self)?;
+        let mut unhashed = stream.by_ref().take(covered - self.len);
+        // Writing to a `Checksum` hashes the bytes.
+        io::copy(&mut unhashed, self)?;
         let mut tail = Vec::new();
         stream.take(LINE_BYTES as u64).read_to_end(&mut tail)?;
         let is_intact = tail == self.line();

@@ -1,5 +1,9 @@
 //! Loads an AOF: the base, then the incremental files. Each holds RDB data, commands, or an RDB preamble and commands.
 //! An incompletely written (*torn*) tail of the last file is truncated if the configuration allows it.
+//!
+//! Each file passes through the states of `Current`. It starts in `Rdb` if it has an RDB signature, and otherwise in
+//! `Commands`. The end of the RDB data leads to `Commands`, even if none follow. The end of the commands yields
+//! `Loaded::FileEnd`, after which the next file is opened. `Loaded::End` follows the last file.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
@@ -95,6 +99,13 @@ impl Source for FileSource {
     }
 }
 
+/// The file that is being loaded.
+struct OpenFile {
+    file: FileToLoad,
+    section: Current,
+}
+
+/// The part of a file that is being read.
 enum Current {
     /// RDB data in a file of `size` bytes; commands may follow.
     Rdb {
@@ -112,7 +123,7 @@ pub struct AofSource {
     torn_end: TornEnd,
     /// The length above which an incomplete argument counts as corrupt rather than torn.
     argument_max: u64,
-    current: Option<(FileToLoad, Current)>,
+    current: Option<OpenFile>,
     /// The total size of the files that are completely loaded.
     bytes_done: u64,
     report: LoadReport,
@@ -177,6 +188,7 @@ impl AofSource {
         report
     }
 
+    /// Opens a file, and chooses the reader for its first part by its signature.
     fn open(&self, file: &FileToLoad) -> Result<Current, LoadError> {
         let name = &file.name;
         let failed = |error| {
@@ -191,7 +203,7 @@ impl AofSource {
         let size = self.disk.size(&file.path).map_err(failed)?;
         let stream = self.checksum.reader(stream, size);
         if !crate::persistence::rdb::has_signature(&head) {
-            return Ok(Current::Commands(self.commands_of(file, size, (Vec::new(), stream), 0)));
+            return Ok(Current::Commands(self.commands_of(file, size, Vec::new(), stream, 0)));
         }
         log::notice(if name.contains(".base.") {
             "Reading RDB base file on AOF loading..."
@@ -204,79 +216,96 @@ impl AofSource {
         Ok(Current::Rdb { source, size })
     }
 
+    /// Creates a reader for the commands of `file` between the offsets `start` and `len`. `buffered` holds the bytes at
+    /// `start` that have already been read, and `stream` continues after them.
     fn commands_of(
         &self,
         file: &FileToLoad,
         len: u64,
-        read: (Vec<u8>, Box<dyn Read + Send>),
+        buffered: Vec<u8>,
+        stream: Box<dyn Read + Send>,
         start: u64,
     ) -> Box<CommandReader> {
         let source = FileSource { disk: self.disk.clone(), path: file.path.clone(), len };
-        Box::new(CommandReader::new(Arc::new(source), file.name.clone(), self.argument_max, read, start))
+        Box::new(CommandReader::new(Arc::new(source), file.name.clone(), self.argument_max, (buffered, stream), start))
     }
 
     /// The next item of a file, or None at its end.
-    fn resume(&mut self, file: &FileToLoad, current: Current) -> Option<Loaded> {
-        match current {
+    fn resume(&mut self, file: &FileToLoad, section: Current) -> Option<Loaded> {
+        match section {
             Current::Rdb { mut source, size } => match source.next() {
                 Loaded::End(report) => {
-                    self.report.pinned = report.pinned;
-                    self.report.keys_loaded += report.keys_loaded;
-                    self.report.keys_expired += report.keys_expired;
-                    self.report.empty_keys_skipped += report.empty_keys_skipped;
-                    self.report.notes_idle |= report.notes_idle;
-                    self.report.notes_frequency |= report.notes_frequency;
-                    self.report
-                        .aux
-                        .extend(report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes()));
-                    let loaded = report.keys_loaded;
-                    let expired = report.keys_expired;
-                    log::notice(&format!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}."));
-                    let loader = source.into_loader();
-                    let offset = loader.offset();
-                    let (rest, stream) = loader.into_reader().into_rest();
-                    let stream = stream.unwrap_or_else(|| Box::new(io::empty()));
-                    let reader = self.commands_of(file, size, (rest, stream), offset);
-                    self.current = Some((file.clone(), Current::Commands(reader)));
-                    Some(self.next())
+                    self.add_rdb_report(report);
+                    let reader = self.commands_after_rdb(file, size, *source);
+                    self.resume(file, Current::Commands(reader))
                 }
                 loaded => {
-                    self.current = Some((file.clone(), Current::Rdb { source, size }));
+                    self.current = Some(OpenFile { file: file.clone(), section: Current::Rdb { source, size } });
                     Some(loaded)
                 }
             },
             Current::Commands(mut reader) => match reader.next_batch() {
                 Ok(batch) => {
-                    self.current = Some((file.clone(), Current::Commands(reader)));
+                    self.current = Some(OpenFile { file: file.clone(), section: Current::Commands(reader) });
                     Some(Loaded::Commands(batch))
                 }
-                Err(mut stop) => {
-                    if let Stop::Format { valid } = stop
-                        && self.torn_end.truncate
-                        && self.files.is_empty()
-                    {
-                        stop = self.stop_without_zeros(file, valid).unwrap_or_else(Stop::Io);
-                    }
-                    self.bytes_done += reader.offset();
-                    self.report.pinned = reader.pinned.unwrap_or(self.report.pinned);
-                    if let Some(error) = self.end_of(file, stop) {
-                        return Some(Loaded::Failed(error));
-                    }
-                    let mut checksum = self.checksum.lock();
-                    // The commands are already loaded, so a read error here only invalidates the replication position.
-                    let is_intact = checksum.finish_file(&*self.disk, &file.path).unwrap_or(false);
-                    if !self.files.is_empty() {
-                        *checksum = checksum.next_file();
-                    }
-                    // An empty file keeps the position of the previous file.
-                    if reader.offset() > 0 {
-                        self.position = reader.position();
-                        self.is_intact = is_intact;
-                    }
-                    None
-                }
+                Err(stop) => match self.finish_file(file, &reader, stop) {
+                    Ok(()) => None,
+                    Err(error) => Some(Loaded::Failed(error)),
+                },
             },
         }
+    }
+
+    /// Logs the end of a file's RDB data, and adds their report to that of the whole AOF.
+    fn add_rdb_report(&mut self, report: LoadReport) {
+        self.report.pinned = report.pinned;
+        self.report.keys_loaded += report.keys_loaded;
+        self.report.keys_expired += report.keys_expired;
+        self.report.empty_keys_skipped += report.empty_keys_skipped;
+        self.report.notes_idle |= report.notes_idle;
+        self.report.notes_frequency |= report.notes_frequency;
+        let kept_fields = report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes());
+        self.report.aux.extend(kept_fields);
+        let loaded = report.keys_loaded;
+        let expired = report.keys_expired;
+        log::notice(&format!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}."));
+    }
+
+    /// Creates a reader for the commands that follow the RDB data, which `source` has read to their end.
+    fn commands_after_rdb(&self, file: &FileToLoad, size: u64, source: RdbSource) -> Box<CommandReader> {
+        let loader = source.into_loader();
+        let offset = loader.offset();
+        let (buffered, stream) = loader.into_reader().into_rest();
+        let stream = stream.unwrap_or_else(|| Box::new(io::empty()));
+        self.commands_of(file, size, buffered, stream, offset)
+    }
+
+    /// Completes a file whose reader has stopped: repairs its tail if that is needed and allowed, verifies its
+    /// checksum, and records its replication position.
+    fn finish_file(&mut self, file: &FileToLoad, reader: &CommandReader, mut stop: Stop) -> Result<(), LoadError> {
+        let is_last = self.files.is_empty();
+        let may_truncate = self.torn_end.truncate && is_last;
+        if may_truncate && let Stop::Format { valid } = stop {
+            stop = self.stop_without_zeros(file, valid).unwrap_or_else(Stop::Io);
+        }
+        self.bytes_done += reader.offset();
+        if let Some(pinned) = reader.pinned {
+            self.report.pinned = pinned;
+        }
+        self.end_of(file, stop)?;
+        let mut checksum = self.checksum.lock();
+        // The commands are already loaded, so a read error here only invalidates the replication position.
+        let is_intact = checksum.finish_file(&*self.disk, &file.path).unwrap_or(false);
+        if !is_last {
+            *checksum = checksum.next_file();
+        }
+        // An empty file keeps the position of the previous file.
+        if reader.offset() > 0 {
+            self.position = reader.position();
+            self.is_intact = is_intact;
+        }
+        Ok(())
     }
 
     /// Parses the malformed tail of `file` from offset `valid` again, without its trailing zeros. A power loss leaves
@@ -284,8 +313,13 @@ impl AofSource {
     fn stop_without_zeros(&self, file: &FileToLoad, valid: u64) -> io::Result<Stop> {
         let mut tail = BufReader::with_capacity(1 << 20, self.disk.open_at(&file.path, valid)?);
         let mut offset = valid;
+        // The length of the file without its trailing zeros.
         let mut len = valid;
-        while let chunk @ [_, ..] = tail.fill_buf()? {
+        loop {
+            let chunk = tail.fill_buf()?;
+            if chunk.is_empty() {
+                break;
+            }
             if let Some(last) = chunk.iter().rposition(|&byte| byte != 0) {
                 len = offset + last as u64 + 1;
             }
@@ -294,22 +328,24 @@ impl AofSource {
             tail.consume(count);
         }
         let stream = Box::new(self.disk.open_at(&file.path, valid)?.take(len - valid));
-        Ok(match self.commands_of(file, len, (Vec::new(), stream), valid).next_batch() {
+        let mut reader = self.commands_of(file, len, Vec::new(), stream, valid);
+        Ok(match reader.next_batch() {
+            // No command precedes the zeros, but the zeros themselves must still be truncated.
             Err(Stop::End) => Stop::Short { valid, in_transaction: false },
             Err(stop) => stop,
             Ok(_) => Stop::Format { valid },
         })
     }
 
-    /// Handles the reason `stop` for which reading `file` ended. Returns None if the file is valid or was repaired, and
-    /// otherwise the error that aborts loading.
-    fn end_of(&self, file: &FileToLoad, stop: Stop) -> Option<LoadError> {
+    /// Handles the reason `stop` for which reading `file` ended. Succeeds if the file is valid or was repaired by
+    /// truncation. An error aborts loading.
+    fn end_of(&self, file: &FileToLoad, stop: Stop) -> Result<(), LoadError> {
         let name = &file.name;
         let shown = file.in_directory();
         let is_last = self.files.is_empty();
         match stop {
-            Stop::End => None,
-            Stop::Io(error) => Some(LoadError::Aof(format!(
+            Stop::End => Ok(()),
+            Stop::Io(error) => Err(LoadError::Aof(format!(
                 "Unrecoverable error reading the append only file {name}: {}",
                 reason(&error)
             ))),
@@ -318,7 +354,7 @@ impl AofSource {
                     log::warning(&format!("Revert incomplete MULTI/EXEC transaction in AOF file {name}"));
                 }
                 if !self.torn_end.truncate {
-                    return Some(LoadError::Aof(format!(
+                    return Err(LoadError::Aof(format!(
                         "Unexpected end of file reading the append only file {name}. You can: 1) Make a backup of your AOF \
                          file, then use ./redis-check-aof --fix <filename.manifest>. 2) Alternatively you can set the \
                          'aof-load-truncated' configuration option to yes and restart the server."
@@ -326,7 +362,7 @@ impl AofSource {
                 }
                 log::warning(&format!("!!! Warning: short read while loading the AOF file {name}!!!"));
                 if !is_last {
-                    return Some(LoadError::Aof("Fatal error: the truncated file is not the last file".to_owned()));
+                    return Err(LoadError::Aof("Fatal error: the truncated file is not the last file".to_owned()));
                 }
                 log::warning(&format!("!!! Truncating the AOF {name} at offset {valid} !!!"));
                 self.truncate_file(file, valid, "aof-load-truncated")
@@ -340,16 +376,17 @@ impl AofSource {
                     return self.truncate_file(file, valid, "aof-load-corrupt-tail-max-size");
                 }
                 // Suggest the directive only for the last file, because no other file may be truncated.
-                let other = match is_last {
-                    true => format!(
+                let alternative = if is_last {
+                    format!(
                         " Alternatively you can set the 'aof-load-corrupt-tail-max-size' configuration option to {rest} and \
                          restart the server."
-                    ),
-                    false => String::new(),
+                    )
+                } else {
+                    String::new()
                 };
-                Some(LoadError::Aof(format!(
+                Err(LoadError::Aof(format!(
                     "Bad file format reading the append only file {shown} at offset {valid}. make a backup of your AOF file, \
-                     then use ./redis-check-aof --fix <filename.manifest>.{other}"
+                     then use ./redis-check-aof --fix <filename.manifest>.{alternative}"
                 )))
             }
         }
@@ -357,44 +394,45 @@ impl AofSource {
 
     /// Truncates `file` to its first `valid` bytes. `directive` names the setting that allows this, for the log.
     /// Returns an error if truncation fails.
-    fn truncate_file(&self, file: &FileToLoad, valid: u64, directive: &str) -> Option<LoadError> {
+    fn truncate_file(&self, file: &FileToLoad, valid: u64, directive: &str) -> Result<(), LoadError> {
         let name = &file.name;
         if let Err(error) = self.disk.truncate(&file.path, valid) {
-            return Some(LoadError::Aof(format!("Error truncating the AOF file {name}: {}", reason(&error))));
+            return Err(LoadError::Aof(format!("Error truncating the AOF file {name}: {}", reason(&error))));
         }
         log::warning(&format!("AOF {} loaded anyway because {directive} is enabled", file.in_directory()));
-        None
+        Ok(())
     }
 }
 
 impl LoadSource for AofSource {
     fn next(&mut self) -> Loaded {
-        let (file, current) = match self.current.take() {
+        let OpenFile { file, section } = match self.current.take() {
             Some(current) => current,
             None => {
                 let Some(file) = self.files.pop_front() else { return Loaded::End(self.end_report()) };
                 match self.open(&file) {
-                    Ok(current) => (file, current),
+                    Ok(section) => OpenFile { file, section },
                     Err(error) => return Loaded::Failed(error),
                 }
             }
         };
-        self.resume(&file, current).unwrap_or(Loaded::FileEnd(file))
+        self.resume(&file, section).unwrap_or(Loaded::FileEnd(file))
     }
 
     fn bytes(&self) -> u64 {
-        self.bytes_done
-            + match &self.current {
-                Some((_, Current::Rdb { source, .. })) => source.bytes(),
-                Some((_, Current::Commands(reader))) => reader.offset(),
-                None => 0,
-            }
+        let Some(current) = &self.current else { return self.bytes_done };
+        let current_bytes = match &current.section {
+            Current::Rdb { source, .. } => source.bytes(),
+            Current::Commands(reader) => reader.offset(),
+        };
+        self.bytes_done + current_bytes
     }
 
     fn used_mem(&self) -> Option<u64> {
-        match &self.current {
-            Some((_, Current::Rdb { source, .. })) => source.used_mem(),
-            _ => None,
+        let current = self.current.as_ref()?;
+        match &current.section {
+            Current::Rdb { source, .. } => source.used_mem(),
+            Current::Commands(_) => None,
         }
     }
 }

@@ -61,6 +61,7 @@ impl FileInfo {
         FileInfo { name, seq, kind, offsets: (None, None) }
     }
 
+    /// Appends this file's line of the manifest to `text`.
     fn emit(&self, text: &mut Vec<u8>, with_offsets: bool) {
         let is_plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
         text.extend_from_slice(b"file ");
@@ -70,14 +71,19 @@ impl FileInfo {
             text.extend_from_slice(quoted(&self.name).as_bytes());
         }
         text.extend_from_slice(format!(" seq {} type {}", self.seq, self.kind.letter()).as_bytes());
-        for (word, offset) in [("startoffset", self.offsets.0), ("endoffset", self.offsets.1)] {
-            if let Some(offset) = offset.filter(|_| with_offsets) {
-                text.extend_from_slice(format!(" {word} {offset}").as_bytes());
+        if with_offsets {
+            let (start_offset, end_offset) = self.offsets;
+            if let Some(offset) = start_offset {
+                text.extend_from_slice(format!(" startoffset {offset}").as_bytes());
+            }
+            if let Some(offset) = end_offset {
+                text.extend_from_slice(format!(" endoffset {offset}").as_bytes());
             }
         }
         text.push(b'\n');
     }
 
+    /// Parses one line of key-value pairs. It must have a file name, a positive sequence number and a type.
     fn parse(line: &[u8]) -> Result<FileInfo, &'static str> {
         const BAD: &str = "Invalid AOF manifest file format";
         let words = split_args(line).ok_or(BAD)?;
@@ -88,7 +94,8 @@ impl FileInfo {
         let mut name = Vec::new();
         let mut seq = 0;
         let mut kind = None;
-        let mut offsets = (None, None);
+        let mut start_offset = None;
+        let mut end_offset = None;
         for pair in words.chunks_exact(2) {
             let [key, value] = pair else { continue };
             match key.to_ascii_lowercase().as_slice() {
@@ -107,16 +114,16 @@ impl FileInfo {
                         _ => return Err("Unknown AOF file type"),
                     });
                 }
-                b"startoffset" => offsets.0 = number(value),
-                b"endoffset" => offsets.1 = number(value),
+                b"startoffset" => start_offset = number(value),
+                b"endoffset" => end_offset = number(value),
                 _ => {}
             }
         }
-        let seq = u64::try_from(seq).ok().filter(|&seq| seq > 0);
-        match (name.is_empty(), seq, kind) {
-            (false, Some(seq), Some(kind)) => Ok(FileInfo { name, seq, kind, offsets }),
-            _ => Err(BAD),
+        let kind = kind.ok_or(BAD)?;
+        if name.is_empty() || seq <= 0 {
+            return Err(BAD);
         }
+        Ok(FileInfo { name, seq: seq.unsigned_abs(), kind, offsets: (start_offset, end_offset) })
     }
 }
 
@@ -176,17 +183,18 @@ impl Manifest {
                 return Err(BadManifest { what: "The AOF manifest file contains too long line", line: None });
             }
             let line = line.trim_ascii();
-            let file = FileInfo::parse(line).and_then(|file| manifest.add(file));
-            file.map_err(|what| BadManifest {
-                what,
-                line: Some((index + 1, String::from_utf8_lossy(line).into_owned())),
-            })?;
+            let bad_line =
+                |what| BadManifest { what, line: Some((index + 1, String::from_utf8_lossy(line).into_owned())) };
+            let file = FileInfo::parse(line).map_err(bad_line)?;
+            manifest.add(file).map_err(bad_line)?;
         }
         Ok(manifest)
     }
 
     fn add(&mut self, file: FileInfo) -> Result<(), &'static str> {
-        self.shows_offsets |= file.offsets != (None, None);
+        if file.offsets != (None, None) {
+            self.shows_offsets = true;
+        }
         match file.kind {
             FileKind::Base if self.base.is_some() => return Err("Found duplicate base file information"),
             FileKind::Base => {
@@ -247,9 +255,10 @@ impl Manifest {
     pub fn new_incremental(&mut self, names: &Names, offset: u64) -> Vec<u8> {
         self.incremental_seq += 1;
         let name = names.incremental(self.incremental_seq);
-        let offsets = (i64::try_from(offset).ok(), None);
-        self.incremental
-            .push(FileInfo { offsets, ..FileInfo::new(name.clone(), self.incremental_seq, FileKind::Incremental) });
+        let start_offset = i64::try_from(offset).ok();
+        let mut file = FileInfo::new(name.clone(), self.incremental_seq, FileKind::Incremental);
+        file.offsets = (start_offset, None);
+        self.incremental.push(file);
         name
     }
 
@@ -262,22 +271,24 @@ impl Manifest {
     /// Records `offset` as the replication offset at the end of the last incremental file. Returns whether the
     /// manifest's text changes.
     pub fn end_last_incremental(&mut self, offset: u64) -> bool {
-        match self.incremental.last_mut() {
-            Some(file) if file.offsets.0.is_some() => {
-                file.offsets.1 = i64::try_from(offset).ok();
-                self.shows_offsets
-            }
-            _ => false,
+        let Some(file) = self.incremental.last_mut() else { return false };
+        let (start_offset, end_offset) = &mut file.offsets;
+        if start_offset.is_none() {
+            return false;
         }
+        *end_offset = i64::try_from(offset).ok();
+        self.shows_offsets
     }
 
     /// Clears the recorded end offset of the last incremental file, so that it can be appended to. Returns the
     /// replication offset at its end, which is computed from its size, `bytes`, if none was recorded.
     pub fn reopen_last_incremental(&mut self, bytes: u64) -> u64 {
         let Some(file) = self.incremental.last_mut() else { return 0 };
-        let noted = file.offsets.1.take().and_then(|end| u64::try_from(end).ok());
-        let start = file.offsets.0.and_then(|start| u64::try_from(start).ok()).unwrap_or(0);
-        noted.unwrap_or_else(|| start.saturating_add(bytes))
+        let (start_offset, end_offset) = file.offsets;
+        file.offsets = (start_offset, None);
+        let recorded_end = end_offset.and_then(|end| u64::try_from(end).ok());
+        let start = start_offset.and_then(|start| u64::try_from(start).ok()).unwrap_or(0);
+        recorded_end.unwrap_or_else(|| start.saturating_add(bytes))
     }
 
     /// The manifest for a backup of these files.
@@ -351,10 +362,12 @@ impl Names {
 
     /// Is this the name of a temporary base, whichever process wrote it?
     pub fn is_temp_base(&self, name: &[u8]) -> bool {
-        let numbers = name.strip_prefix(b"temp-").and_then(|rest| rest.strip_prefix(self.file.as_slice()));
-        let numbers = numbers.and_then(|rest| rest.strip_prefix(b".")).and_then(|rest| rest.strip_suffix(b".base"));
+        // The pattern is `temp-<appendfilename>.<process>.<number>.base`.
+        let prefix = [b"temp-", self.file.as_slice(), b"."].concat();
+        let Some(rest) = name.strip_prefix(prefix.as_slice()) else { return false };
+        let Some(numbers) = rest.strip_suffix(b".base") else { return false };
         let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
-        let mut parts = numbers.unwrap_or_default().split(|&byte| byte == b'.');
+        let mut parts = numbers.split(|&byte| byte == b'.');
         parts.clone().count() == 2 && parts.all(is_number)
     }
 

@@ -4,6 +4,7 @@
 //! Commands are grouped into epochs, one for each event loop iteration that wrote any. An epoch is released once its
 //! replies may be sent: with appendfsync `always`, once it is durable. After a failed fsync or manifest update the file
 //! is distrusted: no more commands are written to it, and only a rewrite, which creates a new base, recovers from that.
+//! `service::aof` makes and lists the transitions of `AofState` and `Trust`.
 
 pub mod background;
 pub mod check;
@@ -106,6 +107,7 @@ impl Limit {
         match self.next {
             Some(next) if now < next => (true, None),
             Some(_) => {
+                // The delay has ended, so one attempt is allowed. If it fails, the next call starts another delay.
                 self.next = None;
                 (false, None)
             }
@@ -244,7 +246,8 @@ impl Aof {
 
     /// Are commands appended, to a file that is or will be part of the AOF?
     pub fn takes_commands(&self) -> bool {
-        self.writer.is_some() && (!matches!(self.trust, Trust::Lost(_)) || self.is_repairing())
+        let is_file_abandoned = matches!(self.trust, Trust::Lost(_)) && !self.is_repairing();
+        self.writer.is_some() && !is_file_abandoned
     }
 
     /// Whether a rewrite that will repair the AOF after a disk failure is running or being committed. Its files do not
@@ -262,8 +265,9 @@ impl Aof {
     /// The deadline until which a due fsync is delayed to cover more clients (group commit). `waiting` is the number of
     /// clients that wait for it now. None if no fsync is being delayed.
     pub fn gathers_until(&self, waiting: usize) -> Option<MonoTime> {
-        let (wanted, until) = self.gathering;
-        (self.unsynced && self.syncing_since.is_none() && waiting < wanted).then_some(until)
+        let (expected_clients, deadline) = self.gathering;
+        let is_fsync_due = self.unsynced && self.syncing_since.is_none();
+        if is_fsync_due && waiting < expected_clients { Some(deadline) } else { None }
     }
 
     /// Whether the replies of `epoch` may be sent. `ended` is the last epoch that has ended. A later epoch has written

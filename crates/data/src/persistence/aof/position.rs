@@ -48,14 +48,32 @@ impl Position {
 /// Tracks the replication position while a file is read.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    /// The last annotated position, and the file offset of the annotation's end.
-    last: Option<(Position, u64)>,
+    /// The last position annotation. None if there was none, or if it marked the position as unknown.
+    last: Option<PositionNote>,
     /// The total size of other annotations since the last position annotation.
     notes: u64,
     /// The end offset of the last annotation processed. It prevents counting an annotation twice if it is read again.
     noted_to: u64,
-    /// The end of the last checksum annotation, and the database selected there.
-    checksum: (u64, u16),
+    /// The last checksum annotation at which a position was known.
+    checksum: ChecksumNote,
+}
+
+/// A position annotation that has been read.
+#[derive(Debug)]
+struct PositionNote {
+    /// The annotated position. Its database follows later SELECT commands.
+    position: Position,
+    /// The file offset of the annotation's end.
+    end: u64,
+}
+
+/// A checksum annotation that has been read.
+#[derive(Debug, Default)]
+struct ChecksumNote {
+    /// The file offset of the annotation's end.
+    end: u64,
+    /// The database that was selected there.
+    db: u16,
 }
 
 impl Tracker {
@@ -66,12 +84,14 @@ impl Tracker {
         }
         debug_assert!(start <= end, "the offsets of an annotation are ordered");
         self.noted_to = end;
-        if let Some((position, _)) = self.last.as_ref().filter(|_| line.starts_with(checksum::PREFIX)) {
-            self.checksum = (end, position.db);
+        if let Some(last) = &self.last
+            && line.starts_with(checksum::PREFIX)
+        {
+            self.checksum = ChecksumNote { end, db: last.position.db };
         }
         match Position::parse(line) {
             Some(position) => {
-                self.last = position.map(|position| (position, end));
+                self.last = position.map(|position| PositionNote { position, end });
                 self.notes = 0;
             }
             None => self.notes += end - start,
@@ -81,21 +101,25 @@ impl Tracker {
     /// Records a SELECT of `db` that ends at the file offset `end`. It also changes the database that is selected in
     /// the replication stream.
     pub fn select(&mut self, db: u16, end: u64) {
-        if let Some((position, from)) = &mut self.last
-            && end > *from
+        if let Some(last) = &mut self.last
+            && end > last.end
         {
-            position.db = db;
+            last.position.db = db;
         }
     }
 
     /// The replication position after loading the file up to this offset.
     pub fn at(&self, end: u64) -> Option<Position> {
-        let (position, from) = self.last.as_ref()?;
-        let commands = end.checked_sub(*from)?.checked_sub(self.notes)?;
+        let last = self.last.as_ref()?;
+        let position = &last.position;
+        // Only commands advance the replication offset. Annotations are not part of the stream.
+        let bytes_since_note = end.checked_sub(last.end)?;
+        let command_bytes = bytes_since_note.checked_sub(self.notes)?;
+        let offset = position.offset.checked_add(command_bytes)?;
         // If a checksum annotation ends at `end`, use the database selected there. A SELECT after it belongs to a torn
         // transaction, which is not applied.
-        let db = if self.checksum.0 == end { self.checksum.1 } else { position.db };
-        Some(Position { replid: position.replid.clone(), offset: position.offset.checked_add(commands)?, db })
+        let db = if self.checksum.end == end { self.checksum.db } else { position.db };
+        Some(Position { replid: position.replid.clone(), offset, db })
     }
 }
 

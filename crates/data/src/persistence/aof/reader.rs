@@ -2,8 +2,18 @@
 //! returned in batches, and a transaction is returned completely or not at all. If a transaction is longer than a
 //! batch, a second reader first scans to its end without keeping anything, so that memory is bounded by the longest
 //! command.
+//!
+//! The state of the current transaction is an `Option<Multi>`:
+//!
+//! | from | to | when |
+//! |---|---|---|
+//! | `None` | `Begun` | MULTI is read |
+//! | `Begun` | `None` | the batch is full and has earlier commands; the next batch parses the transaction again |
+//! | `Begun` | `Whole` | the batch is full without earlier commands, and the look-ahead finds EXEC |
+//! | `Begun`, `Whole` | `None` | EXEC is read, or parsing stops |
 
 use std::io::{self, Read};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::number::parse_u64;
@@ -34,14 +44,35 @@ pub struct CommandBatch {
     /// The name of the file that the commands were read from.
     pub file: Arc<str>,
     bytes: Vec<u8>,
-    /// Start and length of each argument.
-    args: Vec<(usize, usize)>,
-    /// An argument that is not in `bytes`, and its index in `args`.
-    long: Option<(usize, Shared<Vec<u8>>)>,
+    /// The location of each argument in `bytes`.
+    args: Vec<Span>,
+    /// An argument that is not in `bytes`. Its span in `args` is empty.
+    long: Option<LongArgument>,
     /// The argument count of each command.
     commands: Vec<usize>,
     /// The numbers of commands and of arguments already visited.
-    visited: (usize, usize),
+    visited_commands: usize,
+    visited_args: usize,
+}
+
+/// The location of an argument in a buffer.
+#[derive(Clone, Copy, Default)]
+struct Span {
+    start: usize,
+    len: usize,
+}
+
+impl Span {
+    fn range(self) -> Range<usize> {
+        self.start..self.start + self.len
+    }
+}
+
+/// An argument with its own allocation, which a command can store without copying it.
+struct LongArgument {
+    /// The argument's index in `CommandBatch::args`.
+    index: usize,
+    bytes: Shared<Vec<u8>>,
 }
 
 impl CommandBatch {
@@ -50,10 +81,18 @@ impl CommandBatch {
         let mut bytes = Vec::new();
         let mut args = Vec::new();
         for arg in all.iter().flatten() {
-            args.push((bytes.len(), arg.len()));
+            args.push(Span { start: bytes.len(), len: arg.len() });
             bytes.extend_from_slice(arg);
         }
-        CommandBatch { file, bytes, args, long: None, commands: all.iter().map(Vec::len).collect(), visited: (0, 0) }
+        CommandBatch {
+            file,
+            bytes,
+            args,
+            long: None,
+            commands: all.iter().map(Vec::len).collect(),
+            visited_commands: 0,
+            visited_args: 0,
+        }
     }
 
     /// Number of commands.
@@ -86,35 +125,43 @@ impl CommandBatch {
     ) -> Result<bool, E> {
         let mut argv = Vec::new();
         for _ in 0..count_max {
-            let (command, first) = self.visited;
-            let Some(&count) = self.commands.get(command) else { return Ok(false) };
-            let args = self.args.iter().skip(first).take(count);
+            let Some(&count) = self.commands.get(self.visited_commands) else { return Ok(false) };
+            let first = self.visited_args;
+            self.visited_commands += 1;
+            self.visited_args += count;
+            debug_assert!(self.visited_args <= self.args.len(), "a batch has all arguments of its commands");
+            let spans = self.args.iter().skip(first).take(count);
             argv.clear();
-            argv.extend(args.filter_map(|&(start, len)| self.bytes.get(start..start + len)));
-            self.visited = (command + 1, first + count);
-            let long = self.long.as_ref().filter(|(index, _)| (first..first + count).contains(index));
-            if let Some((index, bytes)) = long {
-                argv[index - first] = bytes;
+            argv.extend(spans.filter_map(|span| self.bytes.get(span.range())));
+            if let Some(long) = &self.long
+                && long.index >= first
+                && long.index < first + count
+            {
+                let argv_index = long.index - first;
+                argv[argv_index] = &long.bytes;
+                visit(&argv, &[(argv_index, long.bytes.clone())])?;
+            } else {
+                visit(&argv, &[])?;
             }
-            visit(&argv, long.map(|(index, bytes)| (index - first, bytes.clone())).as_slice())?;
         }
-        Ok(self.visited.0 < self.commands.len())
+        Ok(self.visited_commands < self.commands.len())
     }
 
-    /// If one argument is most of a long batch, makes the buffer its allocation, and copies the other bytes instead.
+    /// Moves an argument to `long` if it has at least `LONG_BYTES` and takes half of the buffer. The argument keeps the
+    /// existing allocation, and the other bytes are copied to a new buffer, so that the large value never exists twice.
     fn separate_long(&mut self) {
         let len_min = LONG_BYTES.max(self.bytes.len() / 2);
-        let Some(index) = self.args.iter().position(|&(_, len)| len >= len_min) else { return };
-        let (start, len) = std::mem::take(&mut self.args[index]);
-        for (later, _) in self.args[index + 1..].iter_mut() {
-            *later -= len;
+        let Some(index) = self.args.iter().position(|span| span.len >= len_min) else { return };
+        let Span { start, len } = std::mem::take(&mut self.args[index]);
+        for later in &mut self.args[index + 1..] {
+            later.start -= len;
         }
         let others = [&self.bytes[..start], &self.bytes[start + len..]].concat();
         let mut long = std::mem::replace(&mut self.bytes, others);
         long.truncate(start + len);
         long.drain(..start);
         long.shrink_to_fit();
-        self.long = Some((index, Shared::new(long)));
+        self.long = Some(LongArgument { index, bytes: Shared::new(long) });
     }
 }
 
@@ -138,6 +185,10 @@ pub enum Stop {
     /// A read failed.
     Io(io::Error),
 }
+
+/// The errors of the parsing functions. `CommandReader::rewind_to_valid_prefix` fills in their fields.
+const MALFORMED: Stop = Stop::Format { valid: 0 };
+const INCOMPLETE: Stop = Stop::Short { valid: 0, in_transaction: false };
 
 /// A file that can be read from any offset.
 pub trait Source: Send + Sync {
@@ -171,11 +222,20 @@ impl Read for LazyFile {
 /// A transaction that has begun.
 #[derive(Clone, Copy, Debug)]
 enum Multi {
-    /// A transaction of which no part has been returned yet. The fields are the offset of its MULTI in the buffer, and
-    /// the numbers of arguments and of commands before it.
-    Begun(usize, usize, usize),
+    /// A transaction of which no part has been returned yet. The checkpoint is just before its MULTI.
+    Begun(Checkpoint),
     /// A transaction whose EXEC a look-ahead has found, so its commands can be returned as they are read.
     Whole,
+}
+
+/// A point between two commands of the current batch, to which the reader can rewind.
+#[derive(Clone, Copy, Debug)]
+struct Checkpoint {
+    /// The offset in `CommandReader::window`.
+    at: usize,
+    /// The numbers of arguments and of commands in the batch before this point.
+    arg_count: usize,
+    command_count: usize,
 }
 
 /// Reads one file.
@@ -187,10 +247,13 @@ pub struct CommandReader {
     stream: Box<dyn Read + Send>,
     /// The bytes of the current batch, followed by read-ahead.
     window: Vec<u8>,
+    /// The offset in `window` of the next byte to parse.
     at: usize,
     /// The file offset of the first byte in `window`.
     start: u64,
-    args: Vec<(usize, usize)>,
+    /// The location in `window` of each argument of the current batch.
+    args: Vec<Span>,
+    /// The argument count of each command of the current batch.
     commands: Vec<usize>,
     multi: Option<Multi>,
     /// Tracks the replication position.
@@ -245,51 +308,67 @@ impl CommandReader {
         if let Some(stop) = self.stop.take() {
             return Err(stop);
         }
-        let stop = loop {
-            let begin = self.at;
-            let args = self.args.len();
-            match self.command() {
-                Ok(()) => self.note_command(begin, args),
-                Err(stop) => {
-                    self.args.truncate(args);
-                    break Some(self.rewind_to_valid_prefix(begin, stop));
-                }
+        if let Err(stop) = self.parse_batch() {
+            if self.commands.is_empty() {
+                return Err(stop);
             }
-            if self.commands.len() < BATCH_COMMANDS && self.at < BATCH_BYTES {
+            // The valid commands are returned first, and the next call reports the stop.
+            self.stop = Some(stop);
+        }
+        Ok(self.take_batch())
+    }
+
+    /// Parses commands until the batch is full. If parsing stops earlier, the batch keeps the valid commands.
+    fn parse_batch(&mut self) -> Result<(), Stop> {
+        loop {
+            let begin = self.checkpoint();
+            if let Err(stop) = self.command() {
+                return Err(self.rewind_to_valid_prefix(begin, stop));
+            }
+            self.note_command(begin);
+            let is_full = self.commands.len() >= BATCH_COMMANDS || self.at >= BATCH_BYTES;
+            if !is_full {
                 continue;
             }
-            match self.multi {
-                None | Some(Multi::Whole) => {}
-                Some(Multi::Begun(_, _, 0)) => {
-                    if let Err(stop) = self.look_ahead() {
-                        break Some(self.rewind_to_valid_prefix(self.at, stop));
-                    }
-                    self.multi = Some(Multi::Whole);
-                }
-                // The transaction may fit into one batch, so parse it again at the start of the next batch.
-                Some(Multi::Begun(at, args, commands)) => {
-                    self.multi = None;
-                    self.at = at;
-                    self.args.truncate(args);
-                    self.commands.truncate(commands);
-                }
-            }
+            self.resolve_open_transaction()?;
             if !self.commands.is_empty() {
-                break None;
+                return Ok(());
             }
             // Only annotations were read.
             self.forget_read();
-        };
-        match stop {
-            Some(stop) if self.commands.is_empty() => Err(stop),
-            stop => {
-                self.stop = stop;
-                Ok(self.take_batch())
-            }
         }
     }
 
-    /// Scans to the end of the current transaction, discarding the commands.
+    /// Ensures that a full batch holds no part of a transaction that may lack its EXEC.
+    fn resolve_open_transaction(&mut self) -> Result<(), Stop> {
+        let Some(Multi::Begun(multi)) = self.multi else { return Ok(()) };
+        if multi.command_count > 0 {
+            // The transaction may fit into one batch, so parse it again at the start of the next batch.
+            self.multi = None;
+            self.rewind(multi);
+            return Ok(());
+        }
+        if let Err(stop) = self.look_ahead() {
+            return Err(self.rewind_to_valid_prefix(multi, stop));
+        }
+        self.multi = Some(Multi::Whole);
+        Ok(())
+    }
+
+    fn checkpoint(&self) -> Checkpoint {
+        Checkpoint { at: self.at, arg_count: self.args.len(), command_count: self.commands.len() }
+    }
+
+    /// Removes everything after `checkpoint` from the batch, and continues parsing there.
+    fn rewind(&mut self, checkpoint: Checkpoint) {
+        debug_assert!(checkpoint.at <= self.at, "a checkpoint does not outlive its batch");
+        self.at = checkpoint.at;
+        self.args.truncate(checkpoint.arg_count);
+        self.commands.truncate(checkpoint.command_count);
+    }
+
+    /// Checks that the current transaction has an EXEC. A second reader scans for it and discards the commands, so this
+    /// reader does not advance.
     fn look_ahead(&self) -> Result<(), Stop> {
         let rest = self.window.get(self.at..).unwrap_or_default();
         let read = rest[..rest.len().min(AHEAD_BYTES)].to_vec();
@@ -314,7 +393,9 @@ impl CommandReader {
     fn forget_read(&mut self) -> Vec<u8> {
         let at = std::mem::take(&mut self.at);
         self.start += at as u64;
-        if self.window.len() - at > at.max(LONG_BYTES) {
+        // One of the two parts needs a new allocation. That is the unparsed part, unless it is long and the larger one.
+        let unparsed_len = self.window.len() - at;
+        if unparsed_len > at.max(LONG_BYTES) {
             return self.window.drain(..at).collect();
         }
         let rest = self.window.split_off(at);
@@ -328,31 +409,40 @@ impl CommandReader {
             long: None,
             args: std::mem::take(&mut self.args),
             commands: std::mem::take(&mut self.commands),
-            visited: (0, 0),
+            visited_commands: 0,
+            visited_args: 0,
         };
         batch.separate_long();
         batch
     }
 
-    /// Whether the last parsed command has this name. Its arguments start at index `args`.
-    fn is_last_named(&self, name: &[u8], args: usize) -> bool {
-        let first = self.args.get(args).and_then(|&(start, len)| self.window.get(start..start + len));
+    /// Whether the last parsed command has this name. Its arguments start at index `first_arg`.
+    fn is_last_named(&self, name: &[u8], first_arg: usize) -> bool {
+        let first = self.args.get(first_arg).and_then(|span| self.window.get(span.range()));
         first.is_some_and(|first| first.eq_ignore_ascii_case(name))
     }
 
     /// Classifies the parsed command: MULTI and EXEC delimit a transaction, and other commands are to be replayed.
-    fn note_command(&mut self, begin: usize, args: usize) {
-        let count = self.args.len() - args;
-        if self.is_last_named(b"multi", args) {
-            self.args.truncate(args);
-            self.multi.get_or_insert(Multi::Begun(begin, args, self.commands.len()));
-        } else if self.is_last_named(b"exec", args) {
-            self.args.truncate(args);
+    fn note_command(&mut self, begin: Checkpoint) {
+        let first_arg = begin.arg_count;
+        let count = self.args.len() - first_arg;
+        let is_annotation = count == 0;
+        if is_annotation {
+            return;
+        }
+        if self.is_last_named(b"multi", first_arg) {
+            self.args.truncate(first_arg);
+            if self.multi.is_none() {
+                self.multi = Some(Multi::Begun(begin));
+            }
+        } else if self.is_last_named(b"exec", first_arg) {
+            self.args.truncate(first_arg);
             self.multi = None;
-        } else if count > 0 {
-            if count == 2 && self.is_last_named(b"select", args) {
-                let db = self.args.last().and_then(|&(start, len)| parse_u64(&self.window[start..start + len]));
-                self.tracker.select(db.and_then(|db| u16::try_from(db).ok()).unwrap_or(0), self.offset());
+        } else {
+            if count == 2 && self.is_last_named(b"select", first_arg) {
+                let number = self.args.last().and_then(|span| parse_u64(&self.window[span.range()]));
+                let db = number.and_then(|number| u16::try_from(number).ok()).unwrap_or(0);
+                self.tracker.select(db, self.offset());
             }
             self.commands.push(count);
         }
@@ -360,21 +450,18 @@ impl CommandReader {
 
     /// Rewinds to the end of the valid prefix after parsing stopped in the command at `begin`, and returns `stop` with
     /// the length of that prefix. The prefix excludes an unfinished transaction.
-    fn rewind_to_valid_prefix(&mut self, begin: usize, stop: Stop) -> Stop {
-        let (at, in_transaction) = match self.multi.take() {
-            None => (begin, false),
-            Some(Multi::Begun(multi, args, commands)) => {
-                self.args.truncate(args);
-                self.commands.truncate(commands);
-                (multi, true)
-            }
+    fn rewind_to_valid_prefix(&mut self, begin: Checkpoint, stop: Stop) -> Stop {
+        let in_transaction = self.multi.is_some();
+        match self.multi.take() {
+            None => self.rewind(begin),
+            Some(Multi::Begun(multi)) => self.rewind(multi),
             Some(Multi::Whole) => {
-                self.at = begin;
+                // The look-ahead has parsed these bytes without an error.
+                self.rewind(begin);
                 return Stop::Io(io::Error::other("the file changed while it was being read"));
             }
-        };
-        self.at = at;
-        let valid = self.start + at as u64;
+        }
+        let valid = self.offset();
         match stop {
             Stop::End if in_transaction => Stop::Short { valid, in_transaction },
             Stop::Short { .. } => Stop::Short { valid, in_transaction },
@@ -386,9 +473,10 @@ impl CommandReader {
     /// Reads more bytes. False at the end of the file.
     fn fill(&mut self) -> Result<bool, Stop> {
         let from = self.window.len();
-        // Use up the capacity first, because growing copies the window.
+        // A long window uses up its capacity first, because growing copies the window.
         let spare = self.window.capacity() - from;
-        self.window.resize(from + if from < LONG_BYTES || spare == 0 { STEP_BYTES } else { spare.min(STEP_BYTES) }, 0);
+        let step = if from >= LONG_BYTES && spare > 0 { spare.min(STEP_BYTES) } else { STEP_BYTES };
+        self.window.resize(from + step, 0);
         loop {
             let read = self.stream.read(&mut self.window[from..]);
             match read {
@@ -416,25 +504,26 @@ impl CommandReader {
     }
 
     /// Consumes a line. Returns its range in the window, without the line ending.
-    fn line(&mut self, len_max: usize) -> Result<(usize, usize), Stop> {
+    fn line(&mut self, len_max: usize) -> Result<Range<usize>, Stop> {
         let from = self.at;
-        let mut looked = from;
+        let mut searched_to = from;
         loop {
-            if let Some(len) = memchr::memchr(b'\n', &self.window[looked..]) {
-                let end = looked + len;
+            if let Some(len) = memchr::memchr(b'\n', &self.window[searched_to..]) {
+                let end = searched_to + len;
                 if end - from > len_max {
-                    return Err(Stop::Format { valid: 0 });
+                    return Err(MALFORMED);
                 }
                 self.at = end + 1;
                 let has_return = end > from && self.window[end - 1] == b'\r';
-                return Ok((from, end - usize::from(has_return)));
+                let text_end = if has_return { end - 1 } else { end };
+                return Ok(from..text_end);
             }
-            looked = self.window.len();
-            if looked - from > len_max {
-                return Err(Stop::Format { valid: 0 });
+            searched_to = self.window.len();
+            if searched_to - from > len_max {
+                return Err(MALFORMED);
             }
             if !self.fill()? {
-                return Err(Stop::Short { valid: 0, in_transaction: false });
+                return Err(INCOMPLETE);
             }
         }
     }
@@ -442,61 +531,74 @@ impl CommandReader {
     /// Reads a line that consists of the prefix `mark` and a number.
     fn number(&mut self, mark: u8) -> Result<usize, Stop> {
         match self.first()? {
-            None => return Err(Stop::Short { valid: 0, in_transaction: false }),
-            Some(first) if first != mark => return Err(Stop::Format { valid: 0 }),
+            None => return Err(INCOMPLETE),
+            Some(first) if first != mark => return Err(MALFORMED),
             Some(_) => {}
         }
-        let (from, end) = self.line(LINE_MAX)?;
-        let digits = &self.window[from + 1..end.max(from + 1)];
+        let line = self.line(LINE_MAX)?;
+        let digits = self.window[line].get(1..).unwrap_or_default();
         let number = parse_u64(digits).and_then(|number| usize::try_from(number).ok());
-        number.ok_or(Stop::Format { valid: 0 })
+        number.ok_or(MALFORMED)
     }
 
     /// Reads one command or one annotation; an annotation adds no arguments.
     fn command(&mut self) -> Result<(), Stop> {
         match self.first()? {
             None => return Err(Stop::End),
-            Some(b'#') => {
-                let (from, end) = self.line(NOTE_MAX)?;
-                let start = self.start + from as u64;
-                let after = self.start + self.at as u64;
-                self.tracker.note(&self.window[from..end], start, after);
-                self.pinned = pinned::parse_annotation(&self.window[from..end]).or(self.pinned);
-                return Ok(());
-            }
+            Some(b'#') => return self.read_annotation(),
             Some(_) => {}
         }
         let count = self.number(b'*')?;
         if count == 0 {
-            return Err(Stop::Format { valid: 0 });
+            return Err(MALFORMED);
         }
         for _ in 0..count {
-            let len = self.number(b'$')?;
-            let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
-                return Err(Stop::Format { valid: 0 });
-            };
-            // Do not buffer an argument that extends beyond the end of the file.
-            if self.start.saturating_add(end as u64) > self.file.bytes() {
-                if len as u64 > self.argument_max {
-                    return Err(Stop::Format { valid: 0 });
-                }
-                return Err(Stop::Short { valid: 0, in_transaction: false });
-            }
-            if len >= LONG_BYTES && end > self.window.len() {
-                // If the capacity cannot be reserved, it grows with the bytes that are read.
-                let _ = self.window.try_reserve(end + STEP_BYTES - self.window.len());
-            }
-            while self.window.len() < end {
-                if !self.fill()? {
-                    return Err(Stop::Short { valid: 0, in_transaction: false });
-                }
-            }
-            if !self.window[..end].ends_with(b"\r\n") {
-                return Err(Stop::Format { valid: 0 });
-            }
-            self.args.push((self.at, len));
-            self.at = end;
+            self.read_argument()?;
         }
+        Ok(())
+    }
+
+    /// Reads an annotation, which may set the replication position or the pinned databases.
+    fn read_annotation(&mut self) -> Result<(), Stop> {
+        let start = self.offset();
+        let line = self.line(NOTE_MAX)?;
+        let end = self.offset();
+        let text = &self.window[line];
+        self.tracker.note(text, start, end);
+        if let Some(pinned) = pinned::parse_annotation(text) {
+            self.pinned = Some(pinned);
+        }
+        Ok(())
+    }
+
+    /// Reads one bulk string, and adds it to the arguments of the batch.
+    #[inline]
+    fn read_argument(&mut self) -> Result<(), Stop> {
+        let len = self.number(b'$')?;
+        let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
+            return Err(MALFORMED);
+        };
+        // Do not buffer an argument that extends beyond the end of the file.
+        if self.start.saturating_add(end as u64) > self.file.bytes() {
+            if len as u64 > self.argument_max {
+                return Err(MALFORMED);
+            }
+            return Err(INCOMPLETE);
+        }
+        if len >= LONG_BYTES && end > self.window.len() {
+            // If the capacity cannot be reserved, it grows with the bytes that are read.
+            let _ = self.window.try_reserve(end + STEP_BYTES - self.window.len());
+        }
+        while self.window.len() < end {
+            if !self.fill()? {
+                return Err(INCOMPLETE);
+            }
+        }
+        if !self.window[..end].ends_with(b"\r\n") {
+            return Err(MALFORMED);
+        }
+        self.args.push(Span { start: self.at, len });
+        self.at = end;
         Ok(())
     }
 }

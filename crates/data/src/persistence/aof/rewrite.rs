@@ -70,6 +70,7 @@ impl CommandSink {
         CommandSink { definitions: catalog.commands(), ..self }
     }
 
+    /// Starts a command of `args` arguments, including its name.
     fn head(&mut self, args: usize) {
         self.buffer.push(b'*');
         self.buffer.extend_from_slice(itoa::Buffer::new().format(args).as_bytes());
@@ -77,19 +78,27 @@ impl CommandSink {
     }
 
     fn arg(&mut self, arg: &[u8]) {
-        self.arg_of_chunks(arg.len(), |visit| arg.chunks(SPILL_BYTES).for_each(visit));
+        self.arg_of_chunks(arg.len(), |visit| {
+            for chunk in arg.chunks(SPILL_BYTES) {
+                visit(chunk);
+            }
+        });
     }
 
-    /// Writes an argument of `len` bytes. A long one is not buffered whole.
+    /// Writes an argument of `len` bytes, which `chunks` passes piece by piece to its callback. A long argument is
+    /// flushed as it is written. After an error, the rest is dropped, and the next flush returns the error.
     #[inline]
     fn arg_of_chunks(&mut self, len: usize, chunks: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         self.buffer.push(b'$');
         self.buffer.extend_from_slice(itoa::Buffer::new().format(len).as_bytes());
         self.buffer.extend_from_slice(b"\r\n");
         chunks(&mut |chunk| {
-            if self.failure.is_none() {
-                self.buffer.extend_from_slice(chunk);
-                self.failure = if len > SPILL_BYTES { self.spill().err() } else { None };
+            if self.failure.is_some() {
+                return;
+            }
+            self.buffer.extend_from_slice(chunk);
+            if len > SPILL_BYTES {
+                self.failure = self.spill().err();
             }
         });
         self.buffer.extend_from_slice(b"\r\n");
@@ -103,7 +112,8 @@ impl CommandSink {
         self.arg(element.as_bytes(&mut itoa::Buffer::new()));
     }
 
-    /// Writes a command for each group of items. `width` is the number of arguments per item.
+    /// Writes `count` items as commands `name key item...`, with at most `ITEMS_MAX` items each. `write` writes the
+    /// `width` arguments of one item.
     fn groups<T>(
         &mut self,
         name: &[u8],
@@ -115,8 +125,8 @@ impl CommandSink {
     ) -> io::Result<()> {
         for (index, item) in items.enumerate() {
             if index.is_multiple_of(ITEMS_MAX) {
-                let these = ITEMS_MAX.min(count.saturating_sub(index));
-                self.head(2 + these * width);
+                let item_count = ITEMS_MAX.min(count.saturating_sub(index));
+                self.head(2 + item_count * width);
                 self.arg(name);
                 self.arg(key);
             }
@@ -126,6 +136,7 @@ impl CommandSink {
         Ok(())
     }
 
+    /// Flushes the buffer if it is full. Also returns an error that occurred within a long argument.
     fn spill(&mut self) -> io::Result<()> {
         if self.buffer.len() >= SPILL_BYTES || self.failure.is_some() { self.flush() } else { Ok(()) }
     }
@@ -141,7 +152,9 @@ impl CommandSink {
     /// # Errors
     /// Any error of the sink.
     pub fn flush(&mut self) -> io::Result<()> {
-        self.failure.take().map_or(Ok(()), Err)?;
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
         self.written.fetch_add(self.buffer.len() as u64, Relaxed);
         let result = self.sink.write(&self.buffer);
         self.buffer.clear();
@@ -149,6 +162,7 @@ impl CommandSink {
         result
     }
 
+    /// Writes the timestamp, the function libraries and the index definitions. Only the first call has an effect.
     fn begin(&mut self) {
         if let Some(timestamp) = self.timestamp.take() {
             self.buffer.extend_from_slice(format!("#TS:{timestamp}\r\n").as_bytes());
@@ -167,6 +181,7 @@ impl CommandSink {
         }
     }
 
+    /// Writes the commands that recreate one key: its value, its expiry, and its protection from eviction.
     fn entry(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let key = entry.key();
         match entry.value_type() {
@@ -181,62 +196,11 @@ impl CommandSink {
             | Type::Json
             | Type::TimeSeries
             | Type::Suggestions => self.restore(entry)?,
-            Type::String => {
-                self.head(3);
-                self.arg(b"SET");
-                self.arg(key);
-                match entry.value() {
-                    Value::Int(number) => self.number(number),
-                    Value::Bytes(bytes) => self.arg(bytes),
-                    Value::Compressed(value) => self.arg(&value.decompress()),
-                    Value::Object(Object::Blob(blob)) => self.arg(blob),
-                    value @ Value::Object(_) => match LentString::of(value) {
-                        Some(string) => self.arg_of_chunks(string.bytes(), |visit| string.chunks(visit)),
-                        None => self.arg(b""),
-                    },
-                }
-            }
-            Type::List => {
-                if let Some(list) = ListRef::of(entry) {
-                    for start in (0..list.len()).step_by(ITEMS_MAX) {
-                        self.head(2 + ITEMS_MAX.min(list.len() - start));
-                        self.arg(b"RPUSH");
-                        self.arg(key);
-                        list.for_range(start, ITEMS_MAX, |item| self.arg(item.as_bytes(&mut itoa::Buffer::new())));
-                        self.spill()?;
-                    }
-                }
-            }
-            Type::Set => {
-                if let Some(set) = SetRef::of(entry) {
-                    self.groups(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
-                    if let SetRef::Dict(dict) = set
-                        && dict.next_expiry().is_some()
-                    {
-                        let expiring =
-                            dict.iter().filter_map(|member| Some((Element::Str(member.field), member.expire_at?)));
-                        self.subkey_expiries([b"SPEXPIREAT", key, b"MEMBERS"], expiring)?;
-                    }
-                }
-            }
-            Type::Zset => {
-                if let Some(zset) = ZsetRef::of(entry) {
-                    self.groups(b"ZADD", key, zset.len(), 2, zset.iter(), |sink, (member, score)| {
-                        sink.arg(crate::base::number::format_f64(score).as_bytes());
-                        sink.element(member);
-                    })?;
-                }
-            }
-            Type::Hash => {
-                if let Some(hash) = HashRef::of(entry) {
-                    self.groups(b"HMSET", key, hash.len(), 2, hash.iter(), |sink, field| {
-                        sink.element(field.name);
-                        sink.element(field.value);
-                    })?;
-                    let expiring = hash.iter().filter_map(|field| Some((field.name, field.expire_at?)));
-                    self.subkey_expiries([b"HPEXPIREAT", key, b"FIELDS"], expiring)?;
-                }
-            }
+            Type::String => self.write_string(key, entry),
+            Type::List => self.write_list(key, entry)?,
+            Type::Set => self.write_set(key, entry)?,
+            Type::Zset => self.write_zset(key, entry)?,
+            Type::Hash => self.write_hash(key, entry)?,
         }
         if let Some(at) = entry.expire_at() {
             self.head(3);
@@ -250,9 +214,70 @@ impl CommandSink {
         self.spill()
     }
 
+    fn write_string(&mut self, key: &[u8], entry: EntryRef<'_>) {
+        self.head(3);
+        self.arg(b"SET");
+        self.arg(key);
+        match entry.value() {
+            Value::Int(number) => self.number(number),
+            Value::Bytes(bytes) => self.arg(bytes),
+            Value::Compressed(value) => self.arg(&value.decompress()),
+            Value::Object(Object::Blob(blob)) => self.arg(blob),
+            value @ Value::Object(_) => match LentString::of(value) {
+                Some(string) => self.arg_of_chunks(string.bytes(), |visit| string.chunks(visit)),
+                None => self.arg(b""),
+            },
+        }
+    }
+
+    fn write_list(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(list) = ListRef::of(entry) else { return Ok(()) };
+        for start in (0..list.len()).step_by(ITEMS_MAX) {
+            self.head(2 + ITEMS_MAX.min(list.len() - start));
+            self.arg(b"RPUSH");
+            self.arg(key);
+            list.for_range(start, ITEMS_MAX, |item| self.arg(item.as_bytes(&mut itoa::Buffer::new())));
+            self.spill()?;
+        }
+        Ok(())
+    }
+
+    fn write_set(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(set) = SetRef::of(entry) else { return Ok(()) };
+        self.groups(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
+        if let SetRef::Dict(dict) = set
+            && dict.next_expiry().is_some()
+        {
+            let expiring = dict.iter().filter_map(|member| Some((Element::Str(member.field), member.expire_at?)));
+            self.subkey_expiries(b"SPEXPIREAT", key, b"MEMBERS", expiring)?;
+        }
+        Ok(())
+    }
+
+    fn write_zset(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(zset) = ZsetRef::of(entry) else { return Ok(()) };
+        self.groups(b"ZADD", key, zset.len(), 2, zset.iter(), |sink, (member, score)| {
+            sink.arg(crate::base::number::format_f64(score).as_bytes());
+            sink.element(member);
+        })
+    }
+
+    fn write_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(hash) = HashRef::of(entry) else { return Ok(()) };
+        self.groups(b"HMSET", key, hash.len(), 2, hash.iter(), |sink, field| {
+            sink.element(field.name);
+            sink.element(field.value);
+        })?;
+        let expiring = hash.iter().filter_map(|field| Some((field.name, field.expire_at?)));
+        self.subkey_expiries(b"HPEXPIREAT", key, b"FIELDS", expiring)
+    }
+
+    /// Writes `command key time keyword 1 name` for each hash field or set member in `expiring`.
     fn subkey_expiries<'e>(
         &mut self,
-        [command, key, keyword]: [&[u8]; 3],
+        command: &[u8],
+        key: &[u8],
+        keyword: &[u8],
         expiring: impl Iterator<Item = (Element<'e>, i64)>,
     ) -> io::Result<()> {
         for (name, at) in expiring {
@@ -303,7 +328,7 @@ impl CommandSink {
     }
 }
 
-/// Streams: entries, then metadata, then consumer groups with their pending entries.
+/// Rewriting of arrays and streams.
 impl CommandSink {
     fn command(&mut self, argv: &[&[u8]]) {
         self.head(argv.len());
@@ -312,17 +337,19 @@ impl CommandSink {
         }
     }
 
+    /// Writes an array's elements as ARMSET commands, and its cursor as ARSEEK.
     fn array(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(array) = array::read(entry) else { return Ok(()) };
-        let mut place = 0;
+        let mut written_count = 0;
         let mut failed = None;
         array.visit(0..=INDEX_MAX, Order::Forward, |index, item| {
-            if place % ITEMS_MAX == 0 {
-                self.head(2 + 2 * ITEMS_MAX.min(array.count() as usize - place));
+            if written_count % ITEMS_MAX == 0 {
+                let item_count = ITEMS_MAX.min(array.count() as usize - written_count);
+                self.head(2 + 2 * item_count);
                 self.arg(b"ARMSET");
                 self.arg(key);
             }
-            place += 1;
+            written_count += 1;
             self.arg(itoa::Buffer::new().format(index).as_bytes());
             self.arg(&item.text());
             failed = self.spill().err();
@@ -331,19 +358,55 @@ impl CommandSink {
         if let Some(last) = array.cursor {
             self.command(&[b"ARSEEK", key, itoa::Buffer::new().format(last + 1).as_bytes()]);
         }
-        failed.map_or(Ok(()), Err)
+        match failed {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
+    /// Writes a stream: its messages, its metadata, its consumer groups, and its idempotency records.
     fn stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(stream) = stream::read(entry) else { return Ok(()) };
         // Only an existing message can become pending, so a placeholder stands for each one that is gone.
         let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
         let gone: BTreeSet<StreamId> =
             pending.filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
+        let first_id = self.write_messages(key, stream, &gone)?;
+        if stream.is_empty() && gone.is_empty() {
+            // Adding a message and trimming it at once creates an empty stream.
+            self.command(&[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"]);
+        }
+        // XSETID rejects a count of added messages below the length, which includes the placeholders for now.
+        let len_with_placeholders = stream.len() + gone.len() as u64;
+        self.stream_ids(key, stream, stream.entries_added.max(len_with_placeholders));
+        for (name, group) in stream.groups() {
+            self.group(key, name.bytes(), group)?;
+        }
+        if !gone.is_empty() {
+            // Remove the placeholders again. Those before the first message are trimmed instead of deleted, because
+            // XDEL would raise the greatest deleted ID.
+            for id in gone.iter().filter(|id| first_id.is_some_and(|first_id| **id > first_id)) {
+                self.command(&[b"XDEL", key, id.to_string().as_bytes()]);
+                self.spill()?;
+            }
+            self.command(&[b"XTRIM", key, b"MAXLEN", stream.len().to_string().as_bytes()]);
+            self.stream_ids(key, stream, stream.entries_added);
+        }
+        self.additions(key, stream)
+    }
+
+    /// Writes the messages of a stream and a placeholder for each ID in `gone`, all in the order of their IDs. Returns
+    /// the ID of the first real message.
+    fn write_messages(
+        &mut self,
+        key: &[u8],
+        stream: &Stream,
+        gone: &BTreeSet<StreamId>,
+    ) -> io::Result<Option<StreamId>> {
         let mut placeholders = gone.iter().peekable();
-        let mut first = None;
+        let mut first_id = None;
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
-            first.get_or_insert(entry.id);
+            first_id.get_or_insert(entry.id);
             while let Some(id) = placeholders.next_if(|id| **id < entry.id) {
                 self.placeholder(key, *id)?;
             }
@@ -357,24 +420,10 @@ impl CommandSink {
             }
             self.spill()?;
         }
-        placeholders.try_for_each(|id| self.placeholder(key, *id))?;
-        if stream.is_empty() && gone.is_empty() {
-            self.command(&[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"x", b"y"]);
+        for id in placeholders {
+            self.placeholder(key, *id)?;
         }
-        self.stream_ids(key, stream, stream.entries_added.max(stream.len() + gone.len() as u64));
-        for (name, group) in stream.groups() {
-            self.group(key, name.bytes(), group)?;
-        }
-        if !gone.is_empty() {
-            // XDEL would raise the greatest deleted ID, so the placeholders before the first message are trimmed.
-            for id in gone.iter().filter(|id| first.is_some_and(|first| **id > first)) {
-                self.command(&[b"XDEL", key, id.to_string().as_bytes()]);
-                self.spill()?;
-            }
-            self.command(&[b"XTRIM", key, b"MAXLEN", stream.len().to_string().as_bytes()]);
-            self.stream_ids(key, stream, stream.entries_added);
-        }
-        self.additions(key, stream)
+        Ok(first_id)
     }
 
     fn placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
@@ -382,19 +431,24 @@ impl CommandSink {
         self.spill()
     }
 
+    /// Writes XSETID with the stream's last ID, its greatest deleted ID, and `added` as its count of added messages.
     fn stream_ids(&mut self, key: &[u8], stream: &Stream, added: u64) {
-        let [last, added, deleted] = [stream.last_id.to_string(), added.to_string(), stream.max_deleted_id.to_string()];
+        let last = stream.last_id.to_string();
+        let added = added.to_string();
+        let deleted = stream.max_deleted_id.to_string();
         let last = last.as_bytes();
         let added = added.as_bytes();
         let deleted = deleted.as_bytes();
         self.command(&[b"XSETID", key, last, b"ENTRIESADDED", added, b"MAXDELETEDID", deleted]);
     }
 
+    /// Writes a consumer group with its consumers, their pending messages, and the messages that XNACK has released.
     fn group(&mut self, key: &[u8], name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
         let last = group.last_id.to_string();
         let read = group.entries_read.map_or_else(|| "-1".to_owned(), |read| read.to_string());
         self.command(&[b"XGROUP", b"CREATE", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
         for (consumer, state) in group.consumers() {
+            // XCLAIM creates the consumers that have pending messages.
             if state.pending().is_empty() {
                 self.command(&[b"XGROUP", b"CREATECONSUMER", key, name, consumer.bytes()]);
             }

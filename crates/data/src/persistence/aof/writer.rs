@@ -86,6 +86,7 @@ impl Writer {
 
     /// Bytes written since `note_sync`.
     pub(crate) fn unsynced_bytes(&self) -> u64 {
+        debug_assert!(self.synced_len <= self.len, "the written length never decreases");
         self.len - self.synced_len
     }
 
@@ -129,26 +130,42 @@ impl Writer {
             return;
         }
         let len = commands.len() as u64;
-        let follows = match (&mut self.position, position) {
+        // Will a loader arrive at `position` by itself? It advances a known position by the length of the commands.
+        let is_position_implied = match (&self.position, position) {
             (None, None) => !self.has_unknown_position,
-            (Some(known), Some((replid, offset, db))) if is_stream => {
-                known.offset += len;
-                // No annotation is needed if the selected database has changed, because the commands include the
-                // SELECT.
-                known.db = db;
-                known.offset == offset && known.replid == replid
+            (Some(known), Some((replid, offset, _))) => {
+                is_stream && known.offset + len == offset && known.replid == replid
             }
-            _ => false,
+            (Some(_), None) | (None, Some(_)) => false,
         };
-        if follows {
+        if !is_position_implied {
+            self.invalidate_position();
             self.gather(commands, now);
-            return self.annotate_checksum();
+            self.note(position);
+            return;
         }
-        if self.position.take().is_some() || std::mem::take(&mut self.has_unknown_position) {
-            self.annotate(UNKNOWN_LINE.as_bytes());
+        if let Some(known) = &mut self.position
+            && let Some((_, offset, db)) = position
+        {
+            known.offset = offset;
+            // No annotation is needed if the selected database has changed, because the commands include the SELECT.
+            known.db = db;
         }
         self.gather(commands, now);
-        self.note(position);
+        self.annotate_checksum();
+    }
+
+    /// Annotates the position as unknown if one may be in effect, so that a file that is torn within the next commands
+    /// does not yield a wrong position.
+    fn invalidate_position(&mut self) {
+        if self.position.is_some() {
+            self.position = None;
+        } else if self.has_unknown_position {
+            self.has_unknown_position = false;
+        } else {
+            return;
+        }
+        self.annotate(UNKNOWN_LINE.as_bytes());
     }
 
     /// Appends an annotation for `position` (replication ID, offset and database) after the buffered commands, unless
@@ -158,7 +175,9 @@ impl Writer {
         let is_known = |known: &Position| known.offset == offset && known.db == db && known.replid == replid;
         if !self.position.as_ref().is_some_and(is_known) {
             self.has_unknown_position = false;
-            let line = self.position.insert(Position { replid: replid.to_owned(), offset, db }).line();
+            let position = Position { replid: replid.to_owned(), offset, db };
+            let line = position.line();
+            self.position = Some(position);
             self.annotate(line.as_bytes());
             self.annotate_checksum();
         }
@@ -166,7 +185,8 @@ impl Writer {
 
     /// Records `cluster-pinned-databases` once. Must precede the first commands.
     pub fn note_pinned(&mut self, pinned: PinnedDatabases) {
-        if !std::mem::replace(&mut self.has_noted_pinned, true) {
+        if !self.has_noted_pinned {
+            self.has_noted_pinned = true;
             self.annotate(&pinned::annotation(pinned));
         }
     }
@@ -188,13 +208,15 @@ impl Writer {
         if commands.is_empty() {
             return;
         }
-        let noted = now.filter(|&now| now > self.timestamp);
-        if let Some(now) = noted {
+        if let Some(now) = now
+            && now > self.timestamp
+        {
             self.timestamp = now;
             self.annotate(format!("#TS:{now}\r\n").as_bytes());
         }
         self.checksum.update(commands);
         if self.pending.is_empty() {
+            // Taking over the caller's buffer saves a copy.
             std::mem::swap(&mut self.pending, commands);
         } else {
             self.pending.extend_from_slice(commands);
