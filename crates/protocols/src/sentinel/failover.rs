@@ -1,12 +1,26 @@
 //! Failover: a leader is elected, the best replica is promoted, and the other replicas are reconfigured. Steps advance
 //! on what servers report in INFO, never on their command replies. Servers that have the wrong role or the wrong master
 //! are corrected here as well.
+//!
+//! A failover starts when the master is objectively down (`odown`: a quorum of sentinels agrees), or on SENTINEL
+//! FAILOVER. `sdown` means that this sentinel considers a server down. The steps follow each other in this order:
+//!
+//! | `Step` | advances when | aborts when |
+//! |---|---|---|
+//! | `WaitStart` | this sentinel is elected, or the failover is an operator's | the vote is split or times out |
+//! | `SelectSlave` | a replica is chosen | no replica qualifies, or the failover is obsolete |
+//! | `SendSlaveofNoone` | the promotion is sent | the replica is forgotten, or `failover-timeout` passes |
+//! | `WaitPromotion` | the replica reports that it is a master | `failover-timeout` passes |
+//! | `ReconfSlaves` | all other replicas are done or down, or `failover-timeout` passes | never |
+//!
+//! In the last step, each other replica passes through the states of `Reconf`: `None`, `Sent` (SLAVEOF is sent),
+//! `InProgress` (it reports the new master) and `Done` (its link is up). `switch_master` then ends the failover.
 
 use std::collections::BTreeMap;
 
 use super::candidates::RECENT_START_SECONDS;
 use super::info::{Role, ServerInfo};
-use super::instance::{InstanceKey, KILL_NORMAL, KILL_PUBSUB, REWRITE};
+use super::instance::{Instance, InstanceKey, KILL_NORMAL, KILL_PUBSUB, REWRITE};
 use super::master::{Master, PeerSentinel, Replica};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
 use crate::base::time::MonoTime;
@@ -92,6 +106,23 @@ pub(super) struct Failover {
     has_master_lost_data: bool,
 }
 
+/// The replica that a failover promotes.
+struct Promoted {
+    instance: InstanceKey,
+    address: Address,
+    /// The replica's description in events.
+    text: String,
+}
+
+/// The differences between a server's INFO reply and its previous one.
+#[derive(Clone, Copy)]
+struct InfoChanges {
+    has_rebooted: bool,
+    has_new_role: bool,
+    /// Whether the server reports another master than before. Also true for its first reply.
+    has_new_master: bool,
+}
+
 /// Why SENTINEL FAILOVER is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverRefusal {
@@ -105,25 +136,15 @@ pub enum FailoverRefusal {
 impl Sentinel {
     /// Starts a failover if one is due, and advances a running failover as far as possible.
     pub(super) fn fail_over(&mut self, name: &str) {
-        let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
-        let pause_us = master.failover_timeout_us().saturating_mul(2);
-        let is_free =
-            master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.election_not_before;
-        // A failed attempt delays the next by twice the failover timeout. So none starts without an in-sync member to
-        // promote, or while a replica of last resort waits for the master.
-        let has_candidate = || {
-            self.best_replica(name, Reason::Down).is_some()
-                || self.in_sync_shard(master).is_none() && self.best_replica(name, Reason::Forced).is_none()
-        };
-        if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
+        if self.is_failover_due(name, master) {
             self.start_failover(name, Reason::Down);
             self.ask_other_sentinels(name, true);
         }
         self.restore_only_member(name);
         // Each step may end the failover or start the next step. The bound guards against an infinite loop.
         for _ in 0..8 {
-            let Some(before) = self.masters.get(name).and_then(|master| master.failover.as_ref()) else { return };
+            let Some(before) = self.running_failover(name) else { return };
             let step = before.step;
             match step {
                 Step::WaitStart => self.count_votes(name),
@@ -132,13 +153,40 @@ impl Sentinel {
                 Step::WaitPromotion => self.await_promotion(name),
                 Step::ReconfSlaves => self.reconf_slaves(name),
             }
-            let failover = self.masters.get(name).and_then(|master| master.failover.as_ref());
+            let failover = self.running_failover(name);
             if failover.is_none_or(|failover| failover.step == step) {
                 return;
             }
         }
     }
 
+    fn running_failover(&self, name: &str) -> Option<&Failover> {
+        self.masters.get(name)?.failover.as_ref()
+    }
+
+    /// Should this sentinel start an election to replace `master` now?
+    fn is_failover_due(&self, name: &str, master: &Master) -> bool {
+        if master.failover.is_some() || master.odown.is_none() {
+            return false;
+        }
+        let now = self.now.mono;
+        let pause_us = master.failover_timeout_us().saturating_mul(2);
+        let has_recent_attempt = master.last_failover.is_some_and(|last| now.since(last) <= pause_us);
+        if has_recent_attempt || now < master.election_not_before {
+            return false;
+        }
+        if self.best_replica(name, Reason::Down).is_some() {
+            return true;
+        }
+        // No replica qualifies now, and a failed attempt would delay the next by `pause_us`. So none starts if a
+        // candidate may yet appear: a member of the in-sync set, or a replica of last resort, which only an operator
+        // may promote while the master has time to return.
+        let awaits_candidate =
+            self.in_sync_shard(master).is_some() || self.best_replica(name, Reason::Forced).is_some();
+        !awaits_candidate
+    }
+
+    /// Starts a failover in a new epoch, at `Step::WaitStart`.
     fn start_failover(&mut self, name: &str, reason: Reason) {
         let now = self.now.mono;
         debug_assert!(self.current_epoch <= EPOCH_MAX, "epochs are bounded on input");
@@ -202,7 +250,9 @@ impl Sentinel {
         let master = self.masters.get_mut(name)?;
         let last_epoch = master.vote.as_ref().map_or(0, |(_, epoch)| *epoch);
         debug_assert!(last_epoch <= self.current_epoch, "the current epoch covers every vote cast");
-        if last_epoch < epoch && self.current_epoch <= epoch {
+        let has_voted = last_epoch >= epoch;
+        let is_outdated = epoch < self.current_epoch;
+        if !has_voted && !is_outdated {
             master.vote = Some((candidate.to_owned(), epoch));
             if candidate != self.id {
                 // Give the candidate that got the vote time to complete its failover.
@@ -219,26 +269,19 @@ impl Sentinel {
     fn elected(&mut self, name: &str, epoch: u64) -> Option<String> {
         let master = self.masters.get(name)?;
         let needed = master.votes_needed();
-        let mut votes: BTreeMap<String, usize> = BTreeMap::new();
-        for (leader, of) in master.sentinels.values().filter_map(|witness| witness.vote.as_ref()) {
-            if *of == epoch {
-                *votes.entry(leader.clone()).or_default() += 1;
-            }
-        }
-        let winner = |votes: &BTreeMap<String, usize>| {
-            votes.iter().max_by_key(|(_, count)| **count).map(|(id, count)| (id.clone(), *count))
-        };
-        let candidate = winner(&votes).map_or_else(|| self.id.clone(), |(id, _)| id);
+        let mut votes = peer_votes(master, epoch);
+        let candidate = leading_candidate(&votes).unwrap_or(&self.id).clone();
+        let own_vote = self.vote(name, epoch, &candidate);
         // A vote counts once it is on disk. As in Redis, an unwritable file does not prevent a failover.
-        if let Some((leader, of)) = self.vote(name, epoch, &candidate)
-            && of == epoch
-            && (self.is_saved() || self.is_save_failing)
-        {
-            *votes.entry(leader).or_default() += 1;
+        let may_count_own_vote = self.is_saved() || self.is_save_failing;
+        if may_count_own_vote && let Some(candidate) = candidate_in_epoch(&own_vote, epoch) {
+            *votes.entry(candidate.clone()).or_default() += 1;
         }
-        winner(&votes).filter(|(_, count)| *count >= needed).map(|(id, _)| id)
+        let leader = leading_candidate(&votes)?;
+        if votes[leader] >= needed { Some(leader.clone()) } else { None }
     }
 
+    /// Runs `Step::WaitStart`: advances if this sentinel may lead the failover, and aborts if the election has failed.
     fn count_votes(&mut self, name: &str) {
         let now = self.now.mono;
         let election_us = self.period_us(Period::Election);
@@ -247,13 +290,16 @@ impl Sentinel {
         let timeout_us = election_us.min(master.failover_timeout_us());
         let text = master.text(&self.names);
         let leader = self.elected(name, failover.epoch);
-        if failover.reason != Reason::Down || leader.as_ref() == Some(&self.id) {
+        let needs_election = failover.reason == Reason::Down;
+        let is_elected = leader.as_ref() == Some(&self.id);
+        if is_elected || !needs_election {
             self.emit_event(name, "+elected-leader", &text);
             self.crash_if_simulated(Crash::AfterElection);
             self.enter_step(name, Step::SelectSlave);
             self.emit_event(name, "+failover-state-select-slave", &text);
         } else if self.is_split(name, failover.epoch) {
             self.abort(name, "-failover-abort-not-elected", &text);
+            // No sentinel leads a failover in this epoch, so a short random delay replaces the usual pause.
             let retry_at = now.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
             if let Some(master) = self.masters.get_mut(name) {
                 master.last_failover = None;
@@ -268,16 +314,16 @@ impl Sentinel {
     /// cannot give any candidate enough votes.
     fn is_split(&self, name: &str, epoch: u64) -> bool {
         let Some(master) = self.masters.get(name) else { return false };
-        let votes = master.sentinels.values().filter_map(|witness| witness.vote.as_ref()).chain(&master.vote);
-        let leaders: Vec<&String> = votes.filter(|(_, of)| *of == epoch).map(|(leader, _)| leader).collect();
-        let may_vote = |witness: &&PeerSentinel| {
-            witness.sdown.is_none() && witness.vote.as_ref().is_none_or(|(_, of)| *of != epoch)
-        };
-        let undecided = master.sentinels.values().filter(may_vote).count();
-        let can_win = |leader: &&String| {
-            leaders.iter().filter(|other| *other == leader).count() + undecided >= master.votes_needed()
-        };
-        leaders.len() >= master.votes_needed() && !leaders.iter().any(can_win)
+        let mut votes = peer_votes(master, epoch);
+        if let Some(candidate) = candidate_in_epoch(&master.vote, epoch) {
+            *votes.entry(candidate.clone()).or_default() += 1;
+        }
+        let may_vote = |peer: &&PeerSentinel| peer.sdown.is_none() && candidate_in_epoch(&peer.vote, epoch).is_none();
+        let undecided_count = master.sentinels.values().filter(may_vote).count();
+        let cast_count: usize = votes.values().sum();
+        let needed = master.votes_needed();
+        let can_any_win = votes.values().any(|count| count + undecided_count >= needed);
+        cast_count >= needed && !can_any_win
     }
 
     /// Requests a crash of the process if SENTINEL SIMULATE-FAILURE has selected the failover step `crash`.
@@ -290,6 +336,7 @@ impl Sentinel {
     fn enter_step(&mut self, name: &str, step: Step) {
         let now = self.now.mono;
         if let Some(failover) = self.masters.get_mut(name).and_then(|master| master.failover.as_mut()) {
+            debug_assert!(step > failover.step, "a failover only moves forward");
             failover.step = step;
             failover.since = now;
         }
@@ -305,26 +352,25 @@ impl Sentinel {
         }
     }
 
+    /// Runs `Step::SelectSlave`: chooses the replica to promote, or aborts the failover if there is none.
     fn select_slave(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
-        let (Some(failover), text) = (&master.failover, master.text(&self.names)) else { return };
+        let Some(failover) = &master.failover else { return };
+        let text = master.text(&self.names);
         // Wait for fresh INFO: INFO from before the master failed does not show how much data a replica has.
-        let is_stale = |replica: &Replica| {
-            let instance = self.instances.get(&replica.instance);
-            let is_reached = instance.is_some_and(|instance| instance.command.is_open);
-            let told = instance.and_then(|instance| instance.info_at);
-            replica.sdown.is_none() && is_reached && master.sdown.is_some_and(|down| told.is_none_or(|at| at < down))
-        };
-        if master.replicas.values().any(is_stale) && now.since(failover.since) < FRESH_INFO_US {
+        let expects_info = master.replicas.values().any(|replica| self.expects_fresh_info(master, replica));
+        if expects_info && now.since(failover.since) < FRESH_INFO_US {
             return;
         }
         let reason = failover.reason;
         // If the replicas have discarded their data meanwhile, the master has the newest data, and the failover is
         // obsolete.
         let is_obsolete = reason == Reason::Down && failover.has_master_lost_data && master.sdown.is_none();
-        let Some(address) = self.best_replica(name, reason).filter(|_| !is_obsolete) else {
-            return self.abort(name, "-failover-abort-no-good-slave", &text);
+        let selected = if is_obsolete { None } else { self.best_replica(name, reason) };
+        let Some(address) = selected else {
+            self.abort(name, "-failover-abort-no-good-slave", &text);
+            return;
         };
         let Some(master) = self.masters.get_mut(name) else { return };
         let text = master.replica_text(&address, &self.names);
@@ -336,23 +382,35 @@ impl Sentinel {
         self.emit_event(name, "+failover-state-send-slaveof-noone", &text);
     }
 
-    /// The instance and address of the replica being promoted, and its description for events.
-    fn promoted(&self, name: &str) -> Option<(InstanceKey, Address, String)> {
+    /// Is `replica` reachable, but has sent no INFO since `master` went down?
+    fn expects_fresh_info(&self, master: &Master, replica: &Replica) -> bool {
+        let Some(master_down_at) = master.sdown else { return false };
+        let Some(instance) = self.instances.get(&replica.instance) else { return false };
+        let is_reachable = replica.sdown.is_none() && instance.command.is_open;
+        let has_fresh_info = instance.info_at.is_some_and(|at| at >= master_down_at);
+        is_reachable && !has_fresh_info
+    }
+
+    /// The replica being promoted. None if none is chosen, or if it is no longer monitored.
+    fn promoted(&self, name: &str) -> Option<Promoted> {
         let master = self.masters.get(name)?;
         let address = master.failover.as_ref()?.promoted.clone()?;
         let replica = master.replicas.get(&address)?;
         let text = master.replica_text(&address, &self.names);
-        Some((replica.instance, address, text))
+        Some(Promoted { instance: replica.instance, address, text })
     }
 
+    /// Runs `Step::SendSlaveofNoone`: sends SLAVEOF NO ONE to the chosen replica or, in a coordinated failover,
+    /// FAILOVER to the master. If the request cannot be sent, the step is repeated until it times out.
     fn promote(&mut self, name: &str) {
-        let Some((key, address, text)) = self.promoted(name) else {
+        let Some(Promoted { instance, address, text }) = self.promoted(name) else {
             let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
-            return self.abort(name, "-failover-abort-no-good-slave", &text);
+            self.abort(name, "-failover-abort-no-good-slave", &text);
+            return;
         };
-        let is_sent = match self.masters.get(name).and_then(|master| master.failover.as_ref()) {
+        let is_sent = match self.running_failover(name) {
             Some(failover) if failover.reason == Reason::Coordinated => self.send_failover(name, &address),
-            _ => self.send_slaveof(key, None),
+            _ => self.send_slaveof(instance, None),
         };
         if is_sent {
             self.enter_step(name, Step::WaitPromotion);
@@ -368,7 +426,8 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };
         let begun = master.failover.as_ref().map_or(now, |failover| failover.begun);
-        let left_ms = (master.failover_timeout_us().saturating_sub(now.since(begun)) / 1000).max(1).to_string();
+        let left_us = master.failover_timeout_us().saturating_sub(now.since(begun));
+        let left_ms = (left_us / 1000).max(1).to_string();
         let key = master.instance;
         let to = self.names.announced(to);
         let port = to.port.to_string();
@@ -377,6 +436,7 @@ impl Sentinel {
         self.send_transaction(key, &[&[b"CLIENT", b"PAUSE", left_ms, b"WRITE"], failover])
     }
 
+    /// Aborts the failover if its current step has taken longer than `failover-timeout`.
     fn await_promotion(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
@@ -390,62 +450,78 @@ impl Sentinel {
 
     /// Reconfigures the other replicas for the new master, `parallel-syncs` at a time, and ends the failover.
     fn reconf_slaves(&mut self, name: &str) {
+        let Some(Promoted { address: promoted, .. }) = self.promoted(name) else { return };
+        self.skip_unconfigurable_replicas(name);
+        let Some(master) = self.masters.get(name) else { return };
+        let Some(failover) = &master.failover else { return };
+        let has_timed_out = self.now.mono.since(failover.since) > master.failover_timeout_us();
+        let mut others = master.replicas.iter().filter(|(address, _)| **address != promoted);
+        let is_done = others.all(|(_, replica)| replica.reconf == Reconf::Done || replica.sdown.is_some());
+        if !is_done && !has_timed_out {
+            let is_syncing = |replica: &&Replica| matches!(replica.reconf, Reconf::Sent | Reconf::InProgress);
+            let syncing_count = master.replicas.values().filter(is_syncing).count();
+            let count_max = master.parallel_syncs.saturating_sub(syncing_count);
+            self.send_reconfs(name, &promoted, count_max);
+            return;
+        }
+        // The failover ends now, so all remaining replicas are reconfigured at once.
+        self.send_reconfs(name, &promoted, usize::MAX);
+        let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
+        if !is_done {
+            self.emit_event(name, "+failover-end-for-timeout", &text);
+        }
+        self.emit_event(name, "+failover-end", &text);
+        self.switch_master(name, &promoted);
+    }
+
+    /// Marks the replicas that the failover must not wait for as `Reconf::Done`: those that belong to the in-sync set
+    /// of another group, and those that have not reacted to SLAVEOF in time.
+    fn skip_unconfigurable_replicas(&mut self, name: &str) {
         let now = self.now.mono;
         let reconf_us = self.period_us(Period::SlaveReconf);
-        let Some((_, promoted, _)) = self.promoted(name) else { return };
-        let instances = self.masters.get(name).into_iter().flat_map(Master::instances);
-        let foreign: Vec<InstanceKey> = instances.filter(|key| self.is_foreign_server(name, *key)).collect();
+        let Some(master) = self.masters.get(name) else { return };
+        let mut foreign = master.instances();
+        foreign.retain(|key| self.is_foreign_server(name, *key));
         let Some(master) = self.masters.get_mut(name) else { return };
-        let Some(failover) = &master.failover else { return };
-        let is_late = now.since(failover.since) > master.failover_timeout_us();
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         for (address, replica) in &mut master.replicas {
             if foreign.contains(&replica.instance) {
                 replica.reconf = Reconf::Done;
-            }
-            if replica.reconf == Reconf::Sent && now.since(replica.reconf_at) > reconf_us {
+            } else if replica.reconf == Reconf::Sent && now.since(replica.reconf_at) > reconf_us {
                 replica.reconf = Reconf::Done;
-                late.push(address.clone());
+                timed_out.push(address.clone());
             }
         }
-        let texts: Vec<String> = late.iter().map(|address| master.replica_text(address, &self.names)).collect();
-        let is_left = |address: &Address, replica: &Replica| *address != promoted && replica.reconf != Reconf::Done;
-        let is_open = |address: &Address, replica: &Replica| is_left(address, replica) && replica.sdown.is_none();
-        let is_done = !master.replicas.iter().any(|(address, replica)| is_open(address, replica));
-        let under_way =
-            master.replicas.values().filter(|replica| matches!(replica.reconf, Reconf::Sent | Reconf::InProgress));
-        let room =
-            if is_late || is_done { usize::MAX } else { master.parallel_syncs.saturating_sub(under_way.count()) };
-        let next: Vec<(Address, InstanceKey)> = master
-            .replicas
-            .iter()
-            .filter(|(address, replica)| is_left(address, replica) && replica.reconf == Reconf::None)
-            .map(|(address, replica)| (address.clone(), replica.instance))
-            .collect();
+        let texts: Vec<String> = timed_out.iter().map(|address| master.replica_text(address, &self.names)).collect();
         for text in &texts {
             self.emit_event(name, "-slave-reconf-sent-timeout", text);
         }
-        let mut sent = 0;
-        for (address, key) in next {
-            if sent == room {
+    }
+
+    /// Sends SLAVEOF with the address `promoted` to at most `count_max` other replicas that have not received it yet.
+    fn send_reconfs(&mut self, name: &str, promoted: &Address, count_max: usize) {
+        let Some(master) = self.masters.get(name) else { return };
+        let mut unsent = Vec::new();
+        for (address, replica) in &master.replicas {
+            if address != promoted && replica.reconf == Reconf::None {
+                unsent.push((address.clone(), replica.instance));
+            }
+        }
+        let mut sent_count = 0;
+        for (address, instance) in unsent {
+            if sent_count == count_max {
                 break;
             }
-            let target = self.names.announced(&promoted);
-            if self.send_slaveof(key, Some(&target)) {
-                sent += 1;
+            let target = self.names.announced(promoted);
+            let is_sent = self.send_slaveof(instance, Some(&target));
+            if is_sent {
+                sent_count += 1;
                 self.note_reconf(name, &address, Reconf::Sent);
             }
         }
-        if is_done || is_late {
-            let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
-            if is_late && !is_done {
-                self.emit_event(name, "+failover-end-for-timeout", &text);
-            }
-            self.emit_event(name, "+failover-end", &text);
-            self.switch_master(name, &promoted);
-        }
     }
 
+    /// Moves a replica to the state `reconf`, and emits the event for that state.
     fn note_reconf(&mut self, name: &str, address: &Address, reconf: Reconf) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
@@ -467,19 +543,13 @@ impl Sentinel {
     pub(super) fn switch_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get(name) else { return };
         let old = master.address.clone();
+        // `reset_master` forgets the replicas, so their addresses and `is_demoted` flags are saved, and restored below.
         let others = master.replicas.iter().filter(|(address, _)| !self.names.is_same(address, to));
         let mut replicas: Vec<_> = others.map(|(address, replica)| (address.clone(), replica.is_demoted)).collect();
         if !self.names.is_same(&old, to) {
             replicas.push((old.clone(), true));
         }
-        if let Some(master) = self.masters.get_mut(name)
-            && master.duplicates.remove(to).is_some()
-            && self.names.is_same(&old, to)
-            && old.host.parse::<std::net::IpAddr>().is_err()
-        {
-            master.duplicates.insert(old.clone(), true);
-            self.distrust(&old);
-        }
+        self.swap_duplicate(name, &old, to);
         self.reset_master(name, to);
         if let Some(instance) = self.masters.get(name).map(|master| master.instance) {
             self.maintain_links(instance, u64::MAX);
@@ -494,6 +564,20 @@ impl Sentinel {
             }
         }
         self.needs_save = true;
+    }
+
+    /// Handles a new master at `new` that had been dropped as a duplicate, because it shared an IP address with another
+    /// server. If that server is the old master and has a hostname, its DNS record may be stale. The old master then
+    /// becomes the duplicate, and its hostname is rechecked.
+    fn swap_duplicate(&mut self, name: &str, old: &Address, new: &Address) {
+        let Some(master) = self.masters.get_mut(name) else { return };
+        let was_duplicate = master.duplicates.remove(new).is_some();
+        let old_has_hostname = old.host.parse::<std::net::IpAddr>().is_err();
+        if was_duplicate && self.names.is_same(old, new) && old_has_hostname {
+            let is_demoted = true;
+            master.duplicates.insert(old.clone(), is_demoted);
+            self.distrust(old);
+        }
     }
 
     /// Forgets the replicas, the down state and any failover of the master `name`, and starts monitoring that master at
@@ -526,14 +610,12 @@ impl Sentinel {
     /// Adds a newly discovered replica. Returns false if the address is already known, or the master has `REPLICAS_MAX`
     /// replicas.
     pub(super) fn add_replica(&mut self, name: &str, address: &Address) -> bool {
-        let names = &self.names;
-        let is_known = |master: &Master| {
-            master.replicas.len() >= REPLICAS_MAX
-                || std::iter::once(&master.address)
-                    .chain(master.replicas.keys())
-                    .any(|known| names.is_same(known, address))
-        };
-        if self.masters.get(name).is_none_or(is_known) {
+        let Some(master) = self.masters.get(name) else { return false };
+        if master.replicas.len() >= REPLICAS_MAX {
+            return false;
+        }
+        let mut known_addresses = std::iter::once(&master.address).chain(master.replicas.keys());
+        if known_addresses.any(|known| self.names.is_same(known, address)) {
             return false;
         }
         let now = self.now.mono;
@@ -554,116 +636,127 @@ impl Sentinel {
         true
     }
 
-    /// Handles a server's INFO reply.
+    /// Handles a server's INFO reply: stores it, and reports a restart or a new role. A master's reply reveals its
+    /// replicas. A replica's reply may advance a failover, or show that the replica must be corrected.
     pub(super) fn handle_info(&mut self, key: InstanceKey, text: &[u8]) {
         let now = self.now.mono;
         let info = ServerInfo::parse(text);
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let Some(name) = instance.master.clone() else { return };
-        let previous_info_at = instance.info_at.replace(now);
-        let old = std::mem::replace(&mut instance.info, info.clone());
-        instance.info_text = text.to_vec();
-        let is_reboot = !instance.run_id.is_empty() && instance.run_id != info.run_id;
-        // Restarts in quick succession count as one outage, so keep the time from before the first restart.
-        if is_reboot && (instance.previous_run_seen.is_none() || old.uptime_seconds > RECENT_START_SECONDS) {
-            instance.previous_run_seen = previous_info_at;
-        }
-        info.run_id.clone_into(&mut instance.run_id);
-        let role = info.role.unwrap_or(instance.role_reported);
-        let is_new_role = role != instance.role_reported;
-        if is_new_role {
-            instance.role_reported = role;
-            instance.role_since = now;
-        }
+        let changes = store_info(instance, &info, text, now);
+        let role = instance.role_reported;
         let Some(master) = self.masters.get_mut(&name) else { return };
+        // The address is None if the reply comes from the master.
         let address = master.replicas.iter().find(|(_, replica)| replica.instance == key).map(|(at, _)| at.clone());
         let expected = if address.is_some() { Role::Replica } else { Role::Master };
         if let Some(replica) = address.as_ref().and_then(|address| master.replicas.get_mut(address)) {
-            if previous_info_at.is_none() || old.master != info.master {
+            if changes.has_new_master {
                 replica.master_since = now;
             }
             let follows = info.master.as_ref().is_some_and(|followed| self.names.is_same(followed, &master.address));
-            replica.is_demoted &= !follows || info.was_never_linked;
+            let has_synced = follows && !info.was_never_linked;
+            if has_synced {
+                replica.is_demoted = false;
+            }
         }
-        let text = address
-            .as_ref()
-            .map_or_else(|| master.text(&self.names), |address| master.replica_text(address, &self.names));
-        if is_reboot {
+        let text = match &address {
+            Some(address) => master.replica_text(address, &self.names),
+            None => master.text(&self.names),
+        };
+        if changes.has_rebooted {
             self.emit_event(&name, "+reboot", &text);
             // A restarted master may have lost its data, which only its replicas can report, so query them.
             self.ask_replicas_for_info(&name);
         }
-        if is_new_role {
+        if changes.has_new_role {
             let event = if role == expected { "+role-change" } else { "-role-change" };
             self.emit_event(&name, event, &format!("{text} new reported role is {}", role.name()));
         }
         self.has_new_input = true;
-        match address {
-            None if role == Role::Master && !self.is_foreign_server(&name, key) => {
-                for address in info.replicas.iter().filter(|address| self.names.takes(address)).collect::<Vec<_>>() {
-                    self.needs_save |= self.add_replica(&name, address);
-                }
+        if let Some(address) = address {
+            if self.running_failover(&name).is_some() {
+                self.track_failover_progress(&name, &address, &info, role);
+            } else {
+                self.correct_replica(&name, &address, key, &info, role);
             }
-            None => {}
-            Some(address) => self.correct_replica(&name, &address, key, &info, role),
+        } else if role == Role::Master && !self.is_foreign_server(&name, key) {
+            self.discover_replicas(&name, &info);
         }
     }
 
-    /// Processes a replica's INFO, and corrects a wrong role or master.
+    /// Starts monitoring the unknown replicas in a master's INFO. Hostnames are ignored without `resolve-hostnames`.
+    fn discover_replicas(&mut self, name: &str, info: &ServerInfo) {
+        for address in &info.replicas {
+            if !self.names.takes(address) {
+                continue;
+            }
+            let is_added = self.add_replica(name, address);
+            if is_added {
+                self.needs_save = true;
+            }
+        }
+    }
+
+    /// Processes a replica's INFO during a failover. It may show that the chosen replica has become a master, or that
+    /// another replica follows the chosen one.
+    fn track_failover_progress(&mut self, name: &str, address: &Address, info: &ServerInfo, role: Role) {
+        let Some(master) = self.masters.get(name) else { return };
+        let Some(replica) = master.replicas.get(address) else { return };
+        let Some(failover) = &master.failover else { return };
+        let Some(promoted) = &failover.promoted else { return };
+        if address == promoted && role == Role::Master && failover.step == Step::WaitPromotion {
+            self.note_promotion(name, address);
+            return;
+        }
+        let follows_promoted = info.master.as_ref().is_some_and(|followed| self.names.is_same(followed, promoted));
+        if role != Role::Replica || !follows_promoted {
+            return;
+        }
+        let reconf = replica.reconf;
+        if reconf == Reconf::Sent {
+            self.note_reconf(name, address, Reconf::InProgress);
+        }
+        if matches!(reconf, Reconf::Sent | Reconf::InProgress) && info.is_master_link_up {
+            self.note_reconf(name, address, Reconf::Done);
+        }
+    }
+
+    /// Processes a replica's INFO outside a failover, and sends SLAVEOF if it has had the wrong role or master for
+    /// long.
     fn correct_replica(&mut self, name: &str, address: &Address, key: InstanceKey, info: &ServerInfo, role: Role) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
+        debug_assert!(master.failover.is_none(), "a correction would undo the work of a failover");
         let Some(replica) = master.replicas.get(address) else { return };
-        let reconf = replica.reconf;
-        let master_since = replica.master_since;
-        let is_down = replica.sdown.is_some();
-        if let Some(failover) = &master.failover {
-            let is_promoted = failover.promoted.as_ref() == Some(address);
-            if is_promoted && role == Role::Master && failover.step == Step::WaitPromotion {
-                return self.note_promotion(name, address);
-            }
-            let is_same = |(one, other)| self.names.is_same(one, other);
-            let follows_promoted =
-                role == Role::Replica && info.master.as_ref().zip(failover.promoted.as_ref()).is_some_and(is_same);
-            if reconf == Reconf::Sent && follows_promoted {
-                self.note_reconf(name, address, Reconf::InProgress);
-            }
-            if matches!(reconf, Reconf::Sent | Reconf::InProgress) && follows_promoted && info.is_master_link_up {
-                self.note_reconf(name, address, Reconf::Done);
-            }
-            return;
-        }
         let Some(instance) = self.instances.get(&key) else { return };
-        let role_us = now.since(instance.role_since);
+        let trusts_configuration = self.tilt_since.is_none() && self.is_sane(name);
+        let is_correctable = replica.sdown.is_none() && !self.is_foreign_server(name, key);
         // Limit the retry rate: a server that rejects SLAVEOF immediately answers with the same INFO again.
         let is_too_soon = now.since(replica.reconf_at) < self.period_us(Period::Ping);
-        if self.tilt_since.is_some()
-            || is_down
-            || is_too_soon
-            || !self.is_sane(name)
-            || self.is_foreign_server(name, key)
-        {
+        if !trusts_configuration || !is_correctable || is_too_soon {
             return;
         }
         let target = self.names.announced(&master.address);
         let text = master.replica_text(address, &self.names);
+        let has_wrong_role = role == Role::Master;
+        let follows_other = info.master.as_ref().is_some_and(|followed| !self.names.is_same(followed, &target));
+        let has_wrong_master = role == Role::Replica && follows_other;
         // Wait before enforcing the configuration, so that a newer one has time to reach this sentinel.
-        let event = if role == Role::Master && role_us > 4 * self.period_us(Period::Publish) {
+        let event = if has_wrong_role && now.since(instance.role_since) > 4 * self.period_us(Period::Publish) {
             "+convert-to-slave"
-        } else if role == Role::Replica
-            && info.master.as_ref().is_some_and(|master| !self.names.is_same(master, &target))
-            && now.since(master_since) > master.failover_timeout_us()
-        {
+        } else if has_wrong_master && now.since(replica.master_since) > master.failover_timeout_us() {
             "+fix-slave-config"
         } else {
             return;
         };
-        if self.send_slaveof(key, Some(&target)) {
-            if let Some(replica) = self.masters.get_mut(name).and_then(|master| master.replicas.get_mut(address)) {
-                replica.reconf_at = now;
-            }
-            self.emit_event(name, event, &text);
+        let is_sent = self.send_slaveof(key, Some(&target));
+        if !is_sent {
+            return;
         }
+        if let Some(replica) = self.masters.get_mut(name).and_then(|master| master.replicas.get_mut(address)) {
+            replica.reconf_at = now;
+        }
+        self.emit_event(name, event, &text);
     }
 
     /// The chosen replica has become a master. Notifies clients and other sentinels immediately.
@@ -671,7 +764,8 @@ impl Sentinel {
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(failover) = &master.failover else { return };
         let is_coordinated = failover.reason == Reason::Coordinated;
-        let old = (master.instance, master.address.clone());
+        let old_instance = master.instance;
+        let old_address = master.address.clone();
         let has_master_lost_data = failover.has_master_lost_data;
         debug_assert!(failover.epoch <= self.current_epoch, "the current epoch never decreases");
         master.config_epoch = failover.epoch;
@@ -681,22 +775,22 @@ impl Sentinel {
         self.emit_event(name, "+promoted-slave", &text);
         self.enter_step(name, Step::ReconfSlaves);
         self.emit_event(name, "+failover-state-reconf-slaves", &master_text);
-        self.call_reconfig_script(name, "leader", &old.1, address);
+        self.call_reconfig_script(name, "leader", &old_address, address);
         self.crash_if_simulated(Crash::AfterPromotion);
         if is_coordinated {
             // Both servers already have their roles. They must still persist them, and disconnect their clients so that
             // the clients query a sentinel again.
-            let new =
+            let new_instance =
                 self.masters.get(name).and_then(|master| master.replicas.get(address)).map(|replica| replica.instance);
-            for key in std::iter::once(old.0).chain(new) {
+            for key in std::iter::once(old_instance).chain(new_instance) {
                 self.send_transaction(key, &[REWRITE, KILL_NORMAL, KILL_PUBSUB, &[b"CLIENT", b"UNPAUSE"]]);
             }
         }
         self.send_hellos(name);
-        if has_master_lost_data && !self.is_foreign_server(name, old.0) {
+        if has_master_lost_data && !self.is_foreign_server(name, old_instance) {
             // Demote the old master immediately: it is still running, and every further write that it accepts will be
             // lost.
-            self.send_slaveof(old.0, Some(&self.names.announced(address)));
+            self.send_slaveof(old_instance, Some(&self.names.announced(address)));
         }
     }
 
@@ -705,7 +799,54 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };
         let Some(instance) = self.instances.get(&master.instance) else { return false };
-        let is_told = instance.info_at.is_some_and(|at| now.since(at) < 2 * self.period_us(Period::Info));
-        master.sdown.is_none() && instance.role_reported == Role::Master && is_told
+        let has_recent_info = instance.info_at.is_some_and(|at| now.since(at) < 2 * self.period_us(Period::Info));
+        master.sdown.is_none() && instance.role_reported == Role::Master && has_recent_info
     }
+}
+
+/// The number of votes that each candidate has received from the other sentinels in `epoch`.
+fn peer_votes(master: &Master, epoch: u64) -> BTreeMap<String, usize> {
+    let mut votes = BTreeMap::new();
+    for peer in master.sentinels.values() {
+        if let Some(candidate) = candidate_in_epoch(&peer.vote, epoch) {
+            *votes.entry(candidate.clone()).or_default() += 1;
+        }
+    }
+    votes
+}
+
+/// The candidate of a sentinel's latest vote, if that vote was cast in `epoch`.
+fn candidate_in_epoch(vote: &Option<(String, u64)>, epoch: u64) -> Option<&String> {
+    let (candidate, vote_epoch) = vote.as_ref()?;
+    (*vote_epoch == epoch).then_some(candidate)
+}
+
+/// The candidate with the most votes. The greatest ID wins a tie.
+fn leading_candidate(votes: &BTreeMap<String, usize>) -> Option<&String> {
+    let (candidate, _) = votes.iter().max_by_key(|(_, count)| **count)?;
+    Some(candidate)
+}
+
+/// Stores a server's INFO reply, both parsed and as text, and returns how it differs from the previous reply.
+fn store_info(instance: &mut Instance, info: &ServerInfo, text: &[u8], now: MonoTime) -> InfoChanges {
+    let role = info.role.unwrap_or(instance.role_reported);
+    let changes = InfoChanges {
+        has_rebooted: !instance.run_id.is_empty() && instance.run_id != info.run_id,
+        has_new_role: role != instance.role_reported,
+        has_new_master: instance.info_at.is_none() || instance.info.master != info.master,
+    };
+    // Restarts in quick succession count as one outage, so keep the time from before the first restart.
+    let is_same_outage = instance.previous_run_seen.is_some() && instance.info.uptime_seconds <= RECENT_START_SECONDS;
+    if changes.has_rebooted && !is_same_outage {
+        instance.previous_run_seen = instance.info_at;
+    }
+    if changes.has_new_role {
+        instance.role_reported = role;
+        instance.role_since = now;
+    }
+    instance.info_at = Some(now);
+    instance.info = info.clone();
+    instance.info_text = text.to_vec();
+    info.run_id.clone_into(&mut instance.run_id);
+    changes
 }
