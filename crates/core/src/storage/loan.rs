@@ -52,7 +52,8 @@ impl LentString {
         Object::Module(Box::new(LentString(Arc::new(Borrower { address, len, loan }))))
     }
 
-    /// The loan that this value is, if any.
+    /// Returns the borrowed string if `value` is one, and otherwise None. A snapshot's copy of an entry stores it as a
+    /// module value, so it has to be downcast.
     pub fn of(value: Value<'_>) -> Option<&LentString> {
         let Value::Object(Object::Module(value)) = value else { return None };
         (&**value as &dyn Any).downcast_ref()

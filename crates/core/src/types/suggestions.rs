@@ -263,7 +263,8 @@ fn distance<'t>(wanted: &[char], text: &'t [u8]) -> Result<u8, Option<&'t [u8]>>
     if wanted.len() - common <= 1 {
         return Ok((wanted.len() - common) as u8);
     }
-    // The first difference is a substitution, or a character that one side lacks.
+    // The only permitted edit must explain the first difference. Try a substitution, a character that `text` lacks,
+    // and an extra character in `text`: skip the affected characters, and require the rest of `wanted` to match.
     let mut dead_len = 0;
     let mut is_short = false;
     for (skip_wanted, skip_text) in [(1, 1), (1, 0), (0, 1)] {

@@ -181,7 +181,8 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
     {
         let count_max = count.unwrap_or(i64::MAX as usize);
         let decimal = |number: &dyn ToString| number.to_string().as_bytes().to_vec();
-        // At the timeout, dispatch runs this request without its last three words.
+        // The BLOCK clause must come last. At the timeout, `dispatch::unblock` removes these three arguments and runs
+        // the request again, so that it returns the available samples instead of blocking.
         let request = vec![
             cx.argv[0].to_vec(),
             key.to_vec(),

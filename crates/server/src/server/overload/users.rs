@@ -65,7 +65,9 @@ struct User {
     /// their clients already count on the nodes that they have connected to.
     links: BTreeSet<ClientId>,
     lanes: Lanes,
-    /// The service that the user has received from each queue: microseconds, and fractions of a `ROUND`.
+    /// The user's virtual time in each queue. A queue serves the user with the lowest value next. Serving a client adds
+    /// its execution time in microseconds (`BY_TIME`), or `ROUND` divided by the number of the user's waiting clients
+    /// (`BY_CONNECTIONS`).
     virtual_times: [u64; 2],
     limit: UserLimit,
     /// For commands and for bytes: the time, in nanoseconds, at which the user's consumption so far would be complete

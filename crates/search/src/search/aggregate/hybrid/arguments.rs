@@ -34,7 +34,8 @@ struct Clauses<'a> {
     filter: &'a [u8],
     method: Method,
     window: usize,
-    /// The names of the scores in `slot::SCORES`.
+    /// The field names that YIELD_SCORE_AS gives to the text score, the vector score and the fused score, in that
+    /// order.
     aliases: [Option<&'a [u8]>; 3],
 }
 
