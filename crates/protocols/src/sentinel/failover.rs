@@ -150,7 +150,7 @@ impl Sentinel {
                 Step::WaitStart => self.count_votes(name),
                 Step::SelectSlave => self.select_slave(name),
                 Step::SendSlaveofNoone => self.promote(name),
-                Step::WaitPromotion => self.await_promotion(name),
+                Step::WaitPromotion => self.abort_if_timed_out(name),
                 Step::ReconfSlaves => self.reconf_slaves(name),
             }
             let failover = self.running_failover(name);
@@ -266,7 +266,7 @@ impl Sentinel {
 
     /// Casts this sentinel's vote for the leading candidate, or for itself if there is none, and counts the votes of
     /// `epoch`. Returns the ID of the candidate that has enough votes, if any.
-    fn elected(&mut self, name: &str, epoch: u64) -> Option<String> {
+    fn vote_and_find_leader(&mut self, name: &str, epoch: u64) -> Option<String> {
         let master = self.masters.get(name)?;
         let needed = master.votes_needed();
         let mut votes = peer_votes(master, epoch);
@@ -289,7 +289,7 @@ impl Sentinel {
         let Some(failover) = master.failover.clone() else { return };
         let timeout_us = election_us.min(master.failover_timeout_us());
         let text = master.text(&self.names);
-        let leader = self.elected(name, failover.epoch);
+        let leader = self.vote_and_find_leader(name, failover.epoch);
         let needs_election = failover.reason == Reason::Down;
         let is_elected = leader.as_ref() == Some(&self.id);
         if is_elected || !needs_election {
@@ -416,7 +416,7 @@ impl Sentinel {
             self.enter_step(name, Step::WaitPromotion);
             self.emit_event(name, "+failover-state-wait-promotion", &text);
         } else {
-            self.await_promotion(name);
+            self.abort_if_timed_out(name);
         }
     }
 
@@ -437,7 +437,7 @@ impl Sentinel {
     }
 
     /// Aborts the failover if its current step has taken longer than `failover-timeout`.
-    fn await_promotion(&mut self, name: &str) {
+    fn abort_if_timed_out(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let is_late =
@@ -594,8 +594,8 @@ impl Sentinel {
         let replicas = std::mem::take(&mut master.replicas);
         let old = std::mem::replace(&mut master.instance, 0);
         to.clone_into(&mut master.address);
-        for witness in master.sentinels.values_mut() {
-            witness.down_report = None;
+        for peer in master.sentinels.values_mut() {
+            peer.down_report = None;
         }
         self.release_instance(old);
         for replica in replicas.values() {
@@ -729,7 +729,7 @@ impl Sentinel {
         debug_assert!(master.failover.is_none(), "a correction would undo the work of a failover");
         let Some(replica) = master.replicas.get(address) else { return };
         let Some(instance) = self.instances.get(&key) else { return };
-        let trusts_configuration = self.tilt_since.is_none() && self.is_sane(name);
+        let trusts_configuration = self.tilt_since.is_none() && self.is_master_healthy(name);
         let is_correctable = replica.sdown.is_none() && !self.is_foreign_server(name, key);
         // Limit the retry rate: a server that rejects SLAVEOF immediately answers with the same INFO again.
         let is_too_soon = now.since(replica.reconf_at) < self.period_us(Period::Ping);
@@ -795,7 +795,7 @@ impl Sentinel {
     }
 
     /// Is the master healthy and in its expected role, so that replicas may be pointed at it?
-    fn is_sane(&self, name: &str) -> bool {
+    fn is_master_healthy(&self, name: &str) -> bool {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };
         let Some(instance) = self.instances.get(&master.instance) else { return false };

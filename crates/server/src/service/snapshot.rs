@@ -83,7 +83,7 @@ impl Waiting {
 }
 
 /// Starts an RDB save. If no snapshot can start yet, the save is postponed, which also counts as success.
-pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
+pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRefusal> {
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
     }
@@ -103,8 +103,8 @@ pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal
     let size = server.keyspace.begin_snapshot();
     let options = rdb_options(server, size.clone(), false);
     let cx = &mut PersistenceContext::of(server);
-    let sink = rdb_sink(cx, options, how);
-    if let Err(why) = start(cx, sink, Purpose::Rdb, how, &size, dirty) {
+    let sink = rdb_sink(cx, options, waiting);
+    if let Err(why) = start(cx, sink, Purpose::Rdb, waiting, &size, dirty) {
         log::warning(&format!("Can't save in background: {why}"));
         note_failure(cx.persistence);
         return Err(SaveRefusal::Failed(why));
@@ -153,14 +153,14 @@ pub(super) fn start(
     cx: &mut PersistenceContext<'_>,
     sink: Box<dyn PieceSink>,
     purpose: Purpose,
-    how: Waiting,
+    waiting: Waiting,
     size: &SnapshotSize,
     dirty: u64,
 ) -> Result<(), String> {
     let config = cx.config;
     let options = SnapshotOptions {
         key_delay_us: config.rdb_key_save_delay,
-        urgency: how.urgency(),
+        urgency: waiting.urgency(),
         processors: workers::cpu_list(config, purpose),
     };
     let buffers = cx.keyspace.ledger().charge_to(Account::Snapshots, 0);
@@ -183,13 +183,13 @@ pub(super) fn start(
 }
 
 /// Creates the sink that writes the RDB file.
-fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiting) -> Box<dyn PieceSink> {
+fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, waiting: Waiting) -> Box<dyn PieceSink> {
     let path = path_of(&cx.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
     cx.persistence.saves_begun += 1;
     let process = cx.identity.process_id;
     let number = cx.persistence.saves_begun;
-    let temp = match how {
+    let temp = match waiting {
         Waiting::Yes => PathBuf::from(format!("temp-{process}.rdb")),
         Waiting::No => PathBuf::from(format!("temp-{process}.{number}.rdb")),
     };
@@ -204,7 +204,7 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
         // resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
-    workers::for_writer(cx, RdbWriter::new(options, Box::new(file)), Purpose::Rdb, how.urgency())
+    workers::for_writer(cx, RdbWriter::new(options, Box::new(file)), Purpose::Rdb, waiting.urgency())
 }
 
 fn path_of(name: &str) -> PathBuf {
@@ -318,7 +318,7 @@ fn has_replication_history(server: &Server) -> bool {
 #[must_use]
 pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     while cx.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
-        if let Some(event) = take_all(cx) {
+        if let Some(event) = scan_to_end(cx) {
             return Some(event);
         }
         if let Some(event) = finish_if_written(cx) {
@@ -332,7 +332,7 @@ pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
 /// Completes the RDB save that has just begun, while all clients wait.
 pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveRefusal> {
     let end = loop {
-        let event = take_all(cx);
+        let event = scan_to_end(cx);
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &cx.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
@@ -359,9 +359,9 @@ pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveR
 
 /// Scans the rest of the snapshot while all clients are blocked. Returns an event only if the snapshot was for a slow
 /// replica, and had to be aborted.
-fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+fn scan_to_end(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     let mut before = MonoTime(cx.host.mono_us());
-    while !all_is_taken(cx.persistence) {
+    while !is_scan_complete(cx.persistence) {
         let now = MonoTime(cx.host.mono_us());
         progress::log_snapshot(cx.persistence, before, now);
         before = now;
@@ -369,7 +369,7 @@ fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
             // Nothing is sent while the event loop is blocked, so the rest of the snapshot would pile up in memory.
             return finish(cx, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
         }
-        take_step(cx.persistence, cx.keyspace);
+        scan_step(cx.persistence, cx.keyspace);
         if cx.keyspace.snapshot_bytes_held() >= cx.memory.scan_window() {
             cx.host.wait_for_jobs();
         }
@@ -377,12 +377,12 @@ fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     None
 }
 
-fn all_is_taken(persistence: &Persistence) -> bool {
+fn is_scan_complete(persistence: &Persistence) -> bool {
     persistence.running.as_ref().is_none_or(|running| running.all_taken)
 }
 
 /// Advances the snapshot by one step and sends the full pieces to the writer.
-fn take_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> SnapshotStep {
+fn scan_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> SnapshotStep {
     let step = keyspace.snapshot_step();
     send_pieces(persistence, keyspace);
     if let Some(running) = &mut persistence.running
@@ -436,7 +436,7 @@ pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
     let mut before = cx.host.mono_us();
     cx.persistence.pace.turn(before, turn_us);
     while cx.persistence.pace.may_continue() && wants_slice(cx.persistence, cx.keyspace, cx.sharing, cx.memory) {
-        let step = take_step(cx.persistence, cx.keyspace);
+        let step = scan_step(cx.persistence, cx.keyspace);
         if step == SnapshotStep::Done {
             return;
         }

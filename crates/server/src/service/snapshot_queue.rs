@@ -40,7 +40,7 @@ fn begin_scheduled_rewrite(server: &mut Server) {
     if !rewrite::is_scheduled_due(server) {
         return;
     }
-    let is_synced = super::aof::is_synced_ahead(server);
+    let is_synced = super::aof::sync_ahead_of_rewrite(server);
     if is_synced {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);

@@ -51,7 +51,7 @@ struct Tail {
 }
 
 /// Stops the check with this exit code.
-struct End(u8);
+struct Exit(u8);
 
 /// The state of one run of `russet check-aof`.
 pub struct Check<'a> {
@@ -87,28 +87,28 @@ impl<'a> Check<'a> {
         let first = head.split(|&byte| byte == b'\n').find(|line| line.first() != Some(&b'#'));
         let is_manifest = first.is_some_and(|line| line.starts_with(b"file"));
         let result = if is_manifest {
-            self.all(path)
+            self.check_manifest(path)
         } else {
             self.console.show("Start checking Old-Style AOF\n");
-            self.file("AOF", path, rdb::has_signature(&head), true)
+            self.check_and_report("AOF", path, rdb::has_signature(&head), true)
         };
         match result {
             Ok(()) => 0,
-            Err(End(code)) => code,
+            Err(Exit(code)) => code,
         }
     }
 
     /// Checks the manifest at `path`, and each file that a server would load from it.
-    fn all(&mut self, path: &Path) -> Result<(), End> {
+    fn check_manifest(&mut self, path: &Path) -> Result<(), Exit> {
         self.console.show("Start checking Multi Part AOF\n");
-        let text = crate::base::disk::read_all(self.disk, path).map_err(|_| End(1))?;
+        let text = crate::base::disk::read_all(self.disk, path).map_err(|_| Exit(1))?;
         let manifest = match Manifest::parse(&text) {
             Ok(manifest) => manifest,
             Err(bad) => {
                 for line in bad.report() {
                     self.console.show(&format!("{line}\n"));
                 }
-                return Err(End(1));
+                return Err(Exit(1));
             }
         };
         let path_beside_manifest = |name: &[u8]| -> PathBuf { path.with_file_name(path_of(name)) };
@@ -120,12 +120,12 @@ impl<'a> Check<'a> {
             let is_rdb = rdb::has_signature(&head);
             let format = if is_rdb { "RDB" } else { "RESP" };
             self.console.show(&format!("Start to check BASE AOF ({format} format).\n"));
-            self.file("BASE AOF", &path, is_rdb, manifest.incremental.is_empty())?;
+            self.check_and_report("BASE AOF", &path, is_rdb, manifest.incremental.is_empty())?;
         }
         if let Some(last) = manifest.incremental.last() {
             self.console.show("Start to check INCR files.\n");
             for file in &manifest.incremental {
-                self.file("INCR AOF", &path_beside_manifest(&file.name), false, file == last)?;
+                self.check_and_report("INCR AOF", &path_beside_manifest(&file.name), false, file == last)?;
             }
         }
         self.console.show("All AOF files and manifest are valid\n");
@@ -133,9 +133,9 @@ impl<'a> Check<'a> {
     }
 
     /// Checks one file, and prints the result under `label`.
-    fn file(&mut self, label: &str, path: &Path, is_rdb: bool, is_last: bool) -> Result<(), End> {
+    fn check_and_report(&mut self, label: &str, path: &Path, is_rdb: bool, is_last: bool) -> Result<(), Exit> {
         let name = name_of(path);
-        let found = self.one(path, &name, is_rdb, is_last)?;
+        let found = self.check_file(path, &name, is_rdb, is_last)?;
         self.console.show(&match found {
             Found::Valid => format!("{label} {name} is valid\n"),
             Found::Empty => format!("{label} {name} is empty\n"),
@@ -145,14 +145,14 @@ impl<'a> Check<'a> {
     }
 
     /// Prints `text`, and returns the value that stops the check with exit code 1.
-    fn fail(&mut self, text: &str) -> End {
+    fn fail(&mut self, text: &str) -> Exit {
         self.console.show(text);
-        End(1)
+        Exit(1)
     }
 
     /// Finds the valid prefix of one file, and truncates the file if the mode asks for that. Only the last file of an
     /// AOF may be truncated.
-    fn one(&mut self, path: &Path, name: &str, is_rdb: bool, is_last: bool) -> Result<Found, End> {
+    fn check_file(&mut self, path: &Path, name: &str, is_rdb: bool, is_last: bool) -> Result<Found, Exit> {
         let opened = self.disk.size(path).and_then(|size| Ok((size, self.disk.open(path)?)));
         let (size, stream) = opened.map_err(|error| {
             self.fail(&format!("Cannot open file {}: {}, aborting...\n", path.display(), reason(&error)))
@@ -160,12 +160,15 @@ impl<'a> Check<'a> {
         if size == 0 {
             return Ok(Found::Empty);
         }
-        let tail =
-            if is_rdb { self.preamble(path, stream, size)? } else { Tail { buffered: Vec::new(), stream, offset: 0 } };
+        let tail = if is_rdb {
+            self.check_preamble(path, stream, size)?
+        } else {
+            Tail { buffered: Vec::new(), stream, offset: 0 }
+        };
         let mut scan = Scan {
             source: BufReader::new(Box::new(io::Cursor::new(tail.buffered).chain(tail.stream))),
             at: tail.offset,
-            mark: tail.offset,
+            read_start: tail.offset,
             valid: tail.offset,
             line: self.line,
         };
@@ -208,7 +211,7 @@ impl<'a> Check<'a> {
     }
 
     /// Truncates a file of `size` bytes to its first `valid` bytes, if the operator agrees.
-    fn truncate_if_confirmed(&mut self, path: &Path, name: &str, size: u64, valid: u64) -> Result<Found, End> {
+    fn truncate_if_confirmed(&mut self, path: &Path, name: &str, size: u64, valid: u64) -> Result<Found, Exit> {
         let excess = size - valid;
         self.console.show(&format!(
             "This will shrink the AOF {name} from {size} bytes, with {excess} bytes, to {valid} bytes\nContinue? [y/N]: "
@@ -223,8 +226,8 @@ impl<'a> Check<'a> {
     }
 
     /// Truncates a file to the `valid` bytes that precede the requested time. This ends the whole check, so success is
-    /// returned as `Err(End(0))`.
-    fn truncate_to_time(&mut self, path: &Path, name: &str, valid: u64, is_last: bool) -> Result<Found, End> {
+    /// returned as `Err(Exit(0))`.
+    fn truncate_to_time(&mut self, path: &Path, name: &str, valid: u64, is_last: bool) -> Result<Found, Exit> {
         let Mode::TruncateTo(time) = self.mode else { return Ok(Found::Valid) };
         if !is_last {
             return Err(self.fail(&format!(
@@ -241,11 +244,11 @@ impl<'a> Check<'a> {
             return Err(self.fail(&format!("Failed to truncate AOF {name} to timestamp {time}\n")));
         }
         self.console.show(&format!("Successfully truncated AOF {name} to timestamp {time}\n"));
-        Err(End(0))
+        Err(Exit(0))
     }
 
     /// Reads the RDB preamble. Returns the data after it.
-    fn preamble(&mut self, path: &Path, stream: Box<dyn Read + Send>, size: u64) -> Result<Tail, End> {
+    fn check_preamble(&mut self, path: &Path, stream: Box<dyn Read + Send>, size: u64) -> Result<Tail, Exit> {
         let mut loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), self.options);
         let console = &mut *self.console;
         let now = self.options.now;
@@ -295,7 +298,7 @@ struct Scan {
     /// The file offset of the next byte to read.
     at: u64,
     /// The file offset at which the last read began.
-    mark: u64,
+    read_start: u64,
     /// The length of the valid prefix so far, which excludes an unfinished transaction.
     valid: u64,
     line: u64,
@@ -312,20 +315,20 @@ impl Scan {
             let buffered = self.source.fill_buf().map_err(|error| Problem::read_error(self.at, &error))?;
             match buffered.first() {
                 None if in_multi => {
-                    return Err(Problem::At(self.mark, "Reached EOF before reading EXEC for MULTI".to_owned()));
+                    return Err(Problem::At(self.read_start, "Reached EOF before reading EXEC for MULTI".to_owned()));
                 }
                 None => return Ok(()),
-                Some(b'#') => self.note(until)?,
+                Some(b'#') => self.read_annotation(until)?,
                 Some(b'*') => {
-                    let name = self.command()?;
+                    let name = self.read_command()?;
                     if name.eq_ignore_ascii_case(b"multi") {
                         if in_multi {
-                            return Err(Problem::Unexpected(self.mark, "MULTI"));
+                            return Err(Problem::Unexpected(self.read_start, "MULTI"));
                         }
                         in_multi = true;
                     } else if name.eq_ignore_ascii_case(b"exec") {
                         if !in_multi {
-                            return Err(Problem::Unexpected(self.mark, "EXEC"));
+                            return Err(Problem::Unexpected(self.read_start, "EXEC"));
                         }
                         in_multi = false;
                     }
@@ -337,16 +340,16 @@ impl Scan {
 
     /// Reads a line with its line ending, or the first 64 KiB of a longer one.
     fn read_line(&mut self) -> Result<Vec<u8>, Problem> {
-        self.mark = self.at;
+        self.read_start = self.at;
         let mut line = Vec::new();
         let result = (&mut self.source).take(64 * 1024).read_until(b'\n', &mut line);
-        result.map_err(|error| Problem::read_error(self.mark, &error))?;
+        result.map_err(|error| Problem::read_error(self.read_start, &error))?;
         self.at += line.len() as u64;
         Ok(line)
     }
 
     /// Reads an annotation. Fails with `Problem::Later` if it is a timestamp after `until`.
-    fn note(&mut self, until: Option<i64>) -> Result<(), Problem> {
+    fn read_annotation(&mut self, until: Option<i64>) -> Result<(), Problem> {
         let begin = self.at;
         let line = self.read_line()?;
         if !line.ends_with(b"\n") {
@@ -361,45 +364,48 @@ impl Scan {
     }
 
     /// Reads a line that consists of `prefix` and a number.
-    fn number(&mut self, prefix: u8) -> Result<u64, Problem> {
+    fn read_number(&mut self, prefix: u8) -> Result<u64, Problem> {
         let line = self.read_line()?;
         if line.first() != Some(&prefix) {
             let want = char::from(prefix);
             let got = line.first().copied().map(char::from);
-            return Err(Problem::At(self.mark, format!("Expected prefix '{want}', got: '{}'", got.unwrap_or(' '))));
+            return Err(Problem::At(
+                self.read_start,
+                format!("Expected prefix '{want}', got: '{}'", got.unwrap_or(' ')),
+            ));
         }
         let digits = line[1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-        self.line_end(&line[1 + digits..])?;
+        self.check_line_end(&line[1 + digits..])?;
         let number = String::from_utf8_lossy(&line[1..1 + digits]).parse();
-        number.map_err(|_| Problem::At(self.mark, format!("Expected a number, got: {}", line.escape_ascii())))
+        number.map_err(|_| Problem::At(self.read_start, format!("Expected a number, got: {}", line.escape_ascii())))
     }
 
     /// Checks that `bytes` start with CRLF, and counts the line.
-    fn line_end(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+    fn check_line_end(&mut self, bytes: &[u8]) -> Result<(), Problem> {
         if bytes.starts_with(b"\r\n") {
             self.line += 1;
             return Ok(());
         }
         let got: String = bytes.iter().take(2).map(|byte| format!("{byte:02x}")).collect();
-        Err(Problem::At(self.mark, format!("Expected \\r\\n, got: {got}")))
+        Err(Problem::At(self.read_start, format!("Expected \\r\\n, got: {got}")))
     }
 
     /// Reads a command and returns its name.
-    fn command(&mut self) -> Result<Vec<u8>, Problem> {
-        let count = self.number(b'*')?;
+    fn read_command(&mut self) -> Result<Vec<u8>, Problem> {
+        let count = self.read_number(b'*')?;
         let mut name = Vec::new();
         for index in 0..count {
             // The length includes the CRLF after the argument.
-            let len = self.number(b'$')?.saturating_add(2);
-            self.mark = self.at;
+            let len = self.read_number(b'$')?.saturating_add(2);
+            self.read_start = self.at;
             let kept = if index == 0 { NAME_MAX } else { 0 };
-            let skipped = self.pass(len, kept).map_err(|error| Problem::read_error(self.mark, &error))?;
+            let skipped = self.skip(len, kept).map_err(|error| Problem::read_error(self.read_start, &error))?;
             let got = skipped.len;
             self.at += got;
             if got < len {
-                return Err(Problem::At(self.mark, format!("Expected to read {len} bytes, got {got} bytes")));
+                return Err(Problem::At(self.read_start, format!("Expected to read {len} bytes, got {got} bytes")));
             }
-            self.line_end(&skipped.ending)?;
+            self.check_line_end(&skipped.ending)?;
             if index == 0 {
                 name = skipped.prefix;
                 name.truncate(usize::try_from(len - 2).unwrap_or(usize::MAX));
@@ -409,7 +415,7 @@ impl Scan {
     }
 
     /// Consumes up to `len` bytes, and keeps only the first `kept` and the last two of them.
-    fn pass(&mut self, len: u64, kept: usize) -> io::Result<Skipped> {
+    fn skip(&mut self, len: u64, kept: usize) -> io::Result<Skipped> {
         let mut first = Vec::new();
         let mut last = [0; 2];
         let mut got = 0;

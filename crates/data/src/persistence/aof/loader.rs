@@ -1,7 +1,7 @@
 //! Loads an AOF: the base, then the incremental files. Each holds RDB data, commands, or an RDB preamble and commands.
 //! An incompletely written (*torn*) tail of the last file is truncated if the configuration allows it.
 //!
-//! Each file passes through the states of `Current`. It starts in `Rdb` if it has an RDB signature, and otherwise in
+//! Each file passes through the states of `Section`. It starts in `Rdb` if it has an RDB signature, and otherwise in
 //! `Commands`. The end of the RDB data leads to `Commands`, even if none follow. The end of the commands yields
 //! `Loaded::FileEnd`, after which the next file is opened. `Loaded::End` follows the last file.
 
@@ -102,11 +102,11 @@ impl Source for FileSource {
 /// The file that is being loaded.
 struct OpenFile {
     file: FileToLoad,
-    section: Current,
+    section: Section,
 }
 
 /// The part of a file that is being read.
-enum Current {
+enum Section {
     /// RDB data in a file of `size` bytes; commands may follow.
     Rdb {
         source: Box<RdbSource>,
@@ -189,7 +189,7 @@ impl AofSource {
     }
 
     /// Opens a file, and chooses the reader for its first part by its signature.
-    fn open(&self, file: &FileToLoad) -> Result<Current, LoadError> {
+    fn open(&self, file: &FileToLoad) -> Result<Section, LoadError> {
         let name = &file.name;
         let failed = |error| {
             LoadError::Aof(format!(
@@ -203,7 +203,7 @@ impl AofSource {
         let size = self.disk.size(&file.path).map_err(failed)?;
         let stream = self.checksum.reader(stream, size);
         if !crate::persistence::rdb::has_signature(&head) {
-            return Ok(Current::Commands(self.commands_of(file, size, Vec::new(), stream, 0)));
+            return Ok(Section::Commands(self.command_reader(file, size, Vec::new(), stream, 0)));
         }
         log::notice(if name.contains(".base.") {
             "Reading RDB base file on AOF loading..."
@@ -213,12 +213,12 @@ impl AofSource {
         let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), self.options);
         let mut source = Box::new(RdbSource::new(loader));
         source.workers.clone_from(&self.workers);
-        Ok(Current::Rdb { source, size })
+        Ok(Section::Rdb { source, size })
     }
 
     /// Creates a reader for the commands of `file` between the offsets `start` and `len`. `buffered` holds the bytes at
     /// `start` that have already been read, and `stream` continues after them.
-    fn commands_of(
+    fn command_reader(
         &self,
         file: &FileToLoad,
         len: u64,
@@ -231,22 +231,22 @@ impl AofSource {
     }
 
     /// The next item of a file, or None at its end.
-    fn resume(&mut self, file: &FileToLoad, section: Current) -> Option<Loaded> {
+    fn next_in_file(&mut self, file: &FileToLoad, section: Section) -> Option<Loaded> {
         match section {
-            Current::Rdb { mut source, size } => match source.next() {
+            Section::Rdb { mut source, size } => match source.next() {
                 Loaded::End(report) => {
                     self.add_rdb_report(report);
                     let reader = self.commands_after_rdb(file, size, *source);
-                    self.resume(file, Current::Commands(reader))
+                    self.next_in_file(file, Section::Commands(reader))
                 }
                 loaded => {
-                    self.current = Some(OpenFile { file: file.clone(), section: Current::Rdb { source, size } });
+                    self.current = Some(OpenFile { file: file.clone(), section: Section::Rdb { source, size } });
                     Some(loaded)
                 }
             },
-            Current::Commands(mut reader) => match reader.next_batch() {
+            Section::Commands(mut reader) => match reader.next_batch() {
                 Ok(batch) => {
-                    self.current = Some(OpenFile { file: file.clone(), section: Current::Commands(reader) });
+                    self.current = Some(OpenFile { file: file.clone(), section: Section::Commands(reader) });
                     Some(Loaded::Commands(batch))
                 }
                 Err(stop) => match self.finish_file(file, &reader, stop) {
@@ -278,7 +278,7 @@ impl AofSource {
         let offset = loader.offset();
         let (buffered, stream) = loader.into_reader().into_rest();
         let stream = stream.unwrap_or_else(|| Box::new(io::empty()));
-        self.commands_of(file, size, buffered, stream, offset)
+        self.command_reader(file, size, buffered, stream, offset)
     }
 
     /// Completes a file whose reader has stopped: repairs its tail if that is needed and allowed, verifies its
@@ -293,7 +293,7 @@ impl AofSource {
         if let Some(pinned) = reader.pinned {
             self.report.pinned = pinned;
         }
-        self.end_of(file, stop)?;
+        self.handle_stop(file, stop)?;
         let mut checksum = self.checksum.lock();
         // The commands are already loaded, so a read error here only invalidates the replication position.
         let is_intact = checksum.finish_file(&*self.disk, &file.path).unwrap_or(false);
@@ -328,7 +328,7 @@ impl AofSource {
             tail.consume(count);
         }
         let stream = Box::new(self.disk.open_at(&file.path, valid)?.take(len - valid));
-        let mut reader = self.commands_of(file, len, Vec::new(), stream, valid);
+        let mut reader = self.command_reader(file, len, Vec::new(), stream, valid);
         Ok(match reader.next_batch() {
             // No command precedes the zeros, but the zeros themselves must still be truncated.
             Err(Stop::End) => Stop::Short { valid, in_transaction: false },
@@ -339,7 +339,7 @@ impl AofSource {
 
     /// Handles the reason `stop` for which reading `file` ended. Succeeds if the file is valid or was repaired by
     /// truncation. An error aborts loading.
-    fn end_of(&self, file: &FileToLoad, stop: Stop) -> Result<(), LoadError> {
+    fn handle_stop(&self, file: &FileToLoad, stop: Stop) -> Result<(), LoadError> {
         let name = &file.name;
         let shown = file.in_directory();
         let is_last = self.files.is_empty();
@@ -416,14 +416,14 @@ impl LoadSource for AofSource {
                 }
             }
         };
-        self.resume(&file, section).unwrap_or(Loaded::FileEnd(file))
+        self.next_in_file(&file, section).unwrap_or(Loaded::FileEnd(file))
     }
 
     fn bytes(&self) -> u64 {
         let Some(current) = &self.current else { return self.bytes_done };
         let current_bytes = match &current.section {
-            Current::Rdb { source, .. } => source.bytes(),
-            Current::Commands(reader) => reader.offset(),
+            Section::Rdb { source, .. } => source.bytes(),
+            Section::Commands(reader) => reader.offset(),
         };
         self.bytes_done + current_bytes
     }
@@ -431,8 +431,8 @@ impl LoadSource for AofSource {
     fn used_mem(&self) -> Option<u64> {
         let current = self.current.as_ref()?;
         match &current.section {
-            Current::Rdb { source, .. } => source.used_mem(),
-            Current::Commands(_) => None,
+            Section::Rdb { source, .. } => source.used_mem(),
+            Section::Commands(_) => None,
         }
     }
 }

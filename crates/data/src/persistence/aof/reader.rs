@@ -34,7 +34,7 @@ const AHEAD_BYTES: usize = 32 * 1024;
 const LONG_BYTES: usize = 1 << 20;
 /// The maximum lengths of a line that holds a number, and of an annotation.
 const LINE_MAX: usize = 128;
-const NOTE_MAX: usize = 64 * 1024;
+const ANNOTATION_MAX: usize = 64 * 1024;
 
 /// The maximum length of an argument, unless `proto-max-bulk-len` is higher.
 pub const ARGUMENT_MAX: u64 = 512 << 20;
@@ -322,7 +322,7 @@ impl CommandReader {
     fn parse_batch(&mut self) -> Result<(), Stop> {
         loop {
             let begin = self.checkpoint();
-            if let Err(stop) = self.command() {
+            if let Err(stop) = self.read_command() {
                 return Err(self.rewind_to_valid_prefix(begin, stop));
             }
             self.note_command(begin);
@@ -335,7 +335,7 @@ impl CommandReader {
                 return Ok(());
             }
             // Only annotations were read.
-            self.forget_read();
+            self.take_parsed_bytes();
         }
     }
 
@@ -378,19 +378,19 @@ impl CommandReader {
         let name = self.name.clone();
         let mut ahead = CommandReader::new(file, name, self.argument_max, (read, stream), self.offset());
         loop {
-            ahead.command()?;
+            ahead.read_command()?;
             if ahead.is_last_named(b"exec", 0) {
                 return Ok(());
             }
             ahead.args.clear();
             if ahead.at >= BATCH_BYTES {
-                ahead.forget_read();
+                ahead.take_parsed_bytes();
             }
         }
     }
 
     /// Removes the parsed bytes from the window and returns them.
-    fn forget_read(&mut self) -> Vec<u8> {
+    fn take_parsed_bytes(&mut self) -> Vec<u8> {
         let at = std::mem::take(&mut self.at);
         self.start += at as u64;
         // One of the two parts needs a new allocation. That is the unparsed part, unless it is long and the larger one.
@@ -405,7 +405,7 @@ impl CommandReader {
     fn take_batch(&mut self) -> CommandBatch {
         let mut batch = CommandBatch {
             file: self.name.clone(),
-            bytes: self.forget_read(),
+            bytes: self.take_parsed_bytes(),
             long: None,
             args: std::mem::take(&mut self.args),
             commands: std::mem::take(&mut self.commands),
@@ -494,7 +494,7 @@ impl CommandReader {
     }
 
     /// Peeks at the next byte; None at the end of the file.
-    fn first(&mut self) -> Result<Option<u8>, Stop> {
+    fn peek(&mut self) -> Result<Option<u8>, Stop> {
         while self.at == self.window.len() {
             if !self.fill()? {
                 return Ok(None);
@@ -504,7 +504,7 @@ impl CommandReader {
     }
 
     /// Consumes a line. Returns its range in the window, without the line ending.
-    fn line(&mut self, len_max: usize) -> Result<Range<usize>, Stop> {
+    fn read_line(&mut self, len_max: usize) -> Result<Range<usize>, Stop> {
         let from = self.at;
         let mut searched_to = from;
         loop {
@@ -529,26 +529,26 @@ impl CommandReader {
     }
 
     /// Reads a line that consists of the prefix `mark` and a number.
-    fn number(&mut self, mark: u8) -> Result<usize, Stop> {
-        match self.first()? {
+    fn read_number(&mut self, mark: u8) -> Result<usize, Stop> {
+        match self.peek()? {
             None => return Err(INCOMPLETE),
             Some(first) if first != mark => return Err(MALFORMED),
             Some(_) => {}
         }
-        let line = self.line(LINE_MAX)?;
+        let line = self.read_line(LINE_MAX)?;
         let digits = self.window[line].get(1..).unwrap_or_default();
         let number = parse_u64(digits).and_then(|number| usize::try_from(number).ok());
         number.ok_or(MALFORMED)
     }
 
     /// Reads one command or one annotation; an annotation adds no arguments.
-    fn command(&mut self) -> Result<(), Stop> {
-        match self.first()? {
+    fn read_command(&mut self) -> Result<(), Stop> {
+        match self.peek()? {
             None => return Err(Stop::End),
             Some(b'#') => return self.read_annotation(),
             Some(_) => {}
         }
-        let count = self.number(b'*')?;
+        let count = self.read_number(b'*')?;
         if count == 0 {
             return Err(MALFORMED);
         }
@@ -561,7 +561,7 @@ impl CommandReader {
     /// Reads an annotation, which may set the replication position or the pinned databases.
     fn read_annotation(&mut self) -> Result<(), Stop> {
         let start = self.offset();
-        let line = self.line(NOTE_MAX)?;
+        let line = self.read_line(ANNOTATION_MAX)?;
         let end = self.offset();
         let text = &self.window[line];
         self.tracker.note(text, start, end);
@@ -574,7 +574,7 @@ impl CommandReader {
     /// Reads one bulk string, and adds it to the arguments of the batch.
     #[inline]
     fn read_argument(&mut self) -> Result<(), Stop> {
-        let len = self.number(b'$')?;
+        let len = self.read_number(b'$')?;
         let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
             return Err(MALFORMED);
         };

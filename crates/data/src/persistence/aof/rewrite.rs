@@ -32,7 +32,7 @@ use crate::types::{array, module};
 /// The maximum number of elements per command.
 const ITEMS_MAX: usize = 64;
 /// The buffer is flushed at this size.
-const SPILL_BYTES: usize = 64 * 1024;
+const FLUSH_BYTES: usize = 64 * 1024;
 
 /// Writes one base.
 pub struct CommandSink {
@@ -71,7 +71,7 @@ impl CommandSink {
     }
 
     /// Starts a command of `args` arguments, including its name.
-    fn head(&mut self, args: usize) {
+    fn begin_command(&mut self, args: usize) {
         self.buffer.push(b'*');
         self.buffer.extend_from_slice(itoa::Buffer::new().format(args).as_bytes());
         self.buffer.extend_from_slice(b"\r\n");
@@ -79,7 +79,7 @@ impl CommandSink {
 
     fn arg(&mut self, arg: &[u8]) {
         self.arg_of_chunks(arg.len(), |visit| {
-            for chunk in arg.chunks(SPILL_BYTES) {
+            for chunk in arg.chunks(FLUSH_BYTES) {
                 visit(chunk);
             }
         });
@@ -97,8 +97,8 @@ impl CommandSink {
                 return;
             }
             self.buffer.extend_from_slice(chunk);
-            if len > SPILL_BYTES {
-                self.failure = self.spill().err();
+            if len > FLUSH_BYTES {
+                self.failure = self.flush_if_full().err();
             }
         });
         self.buffer.extend_from_slice(b"\r\n");
@@ -114,7 +114,7 @@ impl CommandSink {
 
     /// Writes `count` items as commands `name key item...`, with at most `ITEMS_MAX` items each. `write` writes the
     /// `width` arguments of one item.
-    fn groups<T>(
+    fn write_in_batches<T>(
         &mut self,
         name: &[u8],
         key: &[u8],
@@ -126,19 +126,19 @@ impl CommandSink {
         for (index, item) in items.enumerate() {
             if index.is_multiple_of(ITEMS_MAX) {
                 let item_count = ITEMS_MAX.min(count.saturating_sub(index));
-                self.head(2 + item_count * width);
+                self.begin_command(2 + item_count * width);
                 self.arg(name);
                 self.arg(key);
             }
             write(self, item);
-            self.spill()?;
+            self.flush_if_full()?;
         }
         Ok(())
     }
 
     /// Flushes the buffer if it is full. Also returns an error that occurred within a long argument.
-    fn spill(&mut self) -> io::Result<()> {
-        if self.buffer.len() >= SPILL_BYTES || self.failure.is_some() { self.flush() } else { Ok(()) }
+    fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.buffer.len() >= FLUSH_BYTES || self.failure.is_some() { self.flush() } else { Ok(()) }
     }
 
     /// Writes `commands` verbatim. They may change the selected database, so the next key is preceded by a SELECT.
@@ -158,23 +158,23 @@ impl CommandSink {
         self.written.fetch_add(self.buffer.len() as u64, Relaxed);
         let result = self.sink.write(&self.buffer);
         self.buffer.clear();
-        self.buffer.shrink_to(4 * SPILL_BYTES);
+        self.buffer.shrink_to(4 * FLUSH_BYTES);
         result
     }
 
     /// Writes the timestamp, the function libraries and the index definitions. Only the first call has an effect.
-    fn begin(&mut self) {
+    fn write_preamble(&mut self) {
         if let Some(timestamp) = self.timestamp.take() {
             self.buffer.extend_from_slice(format!("#TS:{timestamp}\r\n").as_bytes());
         }
         for code in std::mem::take(&mut self.functions) {
-            self.head(3);
+            self.begin_command(3);
             self.arg(b"FUNCTION");
             self.arg(b"LOAD");
             self.arg(&code);
         }
         for words in std::mem::take(&mut self.definitions) {
-            self.head(words.len());
+            self.begin_command(words.len());
             for word in &words {
                 self.arg(word);
             }
@@ -182,20 +182,20 @@ impl CommandSink {
     }
 
     /// Writes the commands that recreate one key: its value, its expiry, and its protection from eviction.
-    fn entry(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
+    fn write_key(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let key = entry.key();
         match entry.value_type() {
-            Type::Stream => self.stream(key, entry)?,
-            Type::Array => self.array(key, entry)?,
-            Type::Bloom => self.filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
-            Type::Cuckoo => self.filter::<Cuckoo>(b"CF.LOADCHUNK", entry)?,
+            Type::Stream => self.write_stream(key, entry)?,
+            Type::Array => self.write_array(key, entry)?,
+            Type::Bloom => self.write_filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
+            Type::Cuckoo => self.write_filter::<Cuckoo>(b"CF.LOADCHUNK", entry)?,
             Type::VectorSet
             | Type::CountMin
             | Type::TopK
             | Type::TDigest
             | Type::Json
             | Type::TimeSeries
-            | Type::Suggestions => self.restore(entry)?,
+            | Type::Suggestions => self.write_restore(entry)?,
             Type::String => self.write_string(key, entry),
             Type::List => self.write_list(key, entry)?,
             Type::Set => self.write_set(key, entry)?,
@@ -203,7 +203,7 @@ impl CommandSink {
             Type::Hash => self.write_hash(key, entry)?,
         }
         if let Some(at) = entry.expire_at() {
-            self.head(3);
+            self.begin_command(3);
             self.arg(b"PEXPIREAT");
             self.arg(key);
             self.number(at);
@@ -211,11 +211,11 @@ impl CommandSink {
         if entry.is_blessed() {
             self.command(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
         }
-        self.spill()
+        self.flush_if_full()
     }
 
     fn write_string(&mut self, key: &[u8], entry: EntryRef<'_>) {
-        self.head(3);
+        self.begin_command(3);
         self.arg(b"SET");
         self.arg(key);
         match entry.value() {
@@ -233,30 +233,30 @@ impl CommandSink {
     fn write_list(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(list) = ListRef::of(entry) else { return Ok(()) };
         for start in (0..list.len()).step_by(ITEMS_MAX) {
-            self.head(2 + ITEMS_MAX.min(list.len() - start));
+            self.begin_command(2 + ITEMS_MAX.min(list.len() - start));
             self.arg(b"RPUSH");
             self.arg(key);
             list.for_range(start, ITEMS_MAX, |item| self.arg(item.as_bytes(&mut itoa::Buffer::new())));
-            self.spill()?;
+            self.flush_if_full()?;
         }
         Ok(())
     }
 
     fn write_set(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(set) = SetRef::of(entry) else { return Ok(()) };
-        self.groups(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
+        self.write_in_batches(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
         if let SetRef::Dict(dict) = set
             && dict.next_expiry().is_some()
         {
             let expiring = dict.iter().filter_map(|member| Some((Element::Str(member.field), member.expire_at?)));
-            self.subkey_expiries(b"SPEXPIREAT", key, b"MEMBERS", expiring)?;
+            self.write_subkey_expiries(b"SPEXPIREAT", key, b"MEMBERS", expiring)?;
         }
         Ok(())
     }
 
     fn write_zset(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(zset) = ZsetRef::of(entry) else { return Ok(()) };
-        self.groups(b"ZADD", key, zset.len(), 2, zset.iter(), |sink, (member, score)| {
+        self.write_in_batches(b"ZADD", key, zset.len(), 2, zset.iter(), |sink, (member, score)| {
             sink.arg(crate::base::number::format_f64(score).as_bytes());
             sink.element(member);
         })
@@ -264,16 +264,16 @@ impl CommandSink {
 
     fn write_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(hash) = HashRef::of(entry) else { return Ok(()) };
-        self.groups(b"HMSET", key, hash.len(), 2, hash.iter(), |sink, field| {
+        self.write_in_batches(b"HMSET", key, hash.len(), 2, hash.iter(), |sink, field| {
             sink.element(field.name);
             sink.element(field.value);
         })?;
         let expiring = hash.iter().filter_map(|field| Some((field.name, field.expire_at?)));
-        self.subkey_expiries(b"HPEXPIREAT", key, b"FIELDS", expiring)
+        self.write_subkey_expiries(b"HPEXPIREAT", key, b"FIELDS", expiring)
     }
 
     /// Writes `command key time keyword 1 name` for each hash field or set member in `expiring`.
-    fn subkey_expiries<'e>(
+    fn write_subkey_expiries<'e>(
         &mut self,
         command: &[u8],
         key: &[u8],
@@ -284,7 +284,7 @@ impl CommandSink {
             let mut time = itoa::Buffer::new();
             let mut digits = itoa::Buffer::new();
             self.command(&[command, key, time.format(at).as_bytes(), keyword, b"1", name.as_bytes(&mut digits)]);
-            self.spill()?;
+            self.flush_if_full()?;
         }
         Ok(())
     }
@@ -293,19 +293,19 @@ impl CommandSink {
 /// Rewriting of module types.
 impl CommandSink {
     /// Writes a Bloom or cuckoo filter as its header chunk, followed by every chunk that is not all zeros.
-    fn filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+    fn write_filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(filter) = sketch::read::<T>(entry) else { return Ok(()) };
         self.command(&[command, entry.key(), b"1", &filter.header()]);
         let mut cursor = 1;
         let mut chunk = Vec::new();
         for layer in filter.layers() {
-            for offset in (0..layer.len()).step_by(SPILL_BYTES) {
-                chunk.resize(SPILL_BYTES.min(layer.len() - offset), 0);
+            for offset in (0..layer.len()).step_by(FLUSH_BYTES) {
+                chunk.resize(FLUSH_BYTES.min(layer.len() - offset), 0);
                 layer.read(offset, &mut chunk);
                 cursor += chunk.len();
                 if !is_zero(&chunk) {
                     self.command(&[command, entry.key(), itoa::Buffer::new().format(cursor).as_bytes(), &chunk]);
-                    self.spill()?;
+                    self.flush_if_full()?;
                 }
             }
         }
@@ -313,7 +313,7 @@ impl CommandSink {
     }
 
     /// Writes a RESTORE command, for a value that no other command can recreate.
-    fn restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
+    fn write_restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let Some(value) = module::value(entry) else { return Ok(()) };
         let payload = encode::dump_snapshot(entry.value_type(), value);
         if payload.len() as u64 > ARGUMENT_MAX {
@@ -331,28 +331,28 @@ impl CommandSink {
 /// Rewriting of arrays and streams.
 impl CommandSink {
     fn command(&mut self, argv: &[&[u8]]) {
-        self.head(argv.len());
+        self.begin_command(argv.len());
         for arg in argv {
             self.arg(arg);
         }
     }
 
     /// Writes an array's elements as ARMSET commands, and its cursor as ARSEEK.
-    fn array(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+    fn write_array(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(array) = array::read(entry) else { return Ok(()) };
         let mut written_count = 0;
         let mut failed = None;
         array.visit(0..=INDEX_MAX, Order::Forward, |index, item| {
             if written_count % ITEMS_MAX == 0 {
                 let item_count = ITEMS_MAX.min(array.count() as usize - written_count);
-                self.head(2 + 2 * item_count);
+                self.begin_command(2 + 2 * item_count);
                 self.arg(b"ARMSET");
                 self.arg(key);
             }
             written_count += 1;
             self.arg(itoa::Buffer::new().format(index).as_bytes());
             self.arg(&item.text());
-            failed = self.spill().err();
+            failed = self.flush_if_full().err();
             if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         if let Some(last) = array.cursor {
@@ -365,7 +365,7 @@ impl CommandSink {
     }
 
     /// Writes a stream: its messages, its metadata, its consumer groups, and its idempotency records.
-    fn stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+    fn write_stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(stream) = stream::read(entry) else { return Ok(()) };
         // Only an existing message can become pending, so a placeholder stands for each one that is gone.
         let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
@@ -378,21 +378,21 @@ impl CommandSink {
         }
         // XSETID rejects a count of added messages below the length, which includes the placeholders for now.
         let len_with_placeholders = stream.len() + gone.len() as u64;
-        self.stream_ids(key, stream, stream.entries_added.max(len_with_placeholders));
+        self.write_stream_ids(key, stream, stream.entries_added.max(len_with_placeholders));
         for (name, group) in stream.groups() {
-            self.group(key, name.bytes(), group)?;
+            self.write_consumer_group(key, name.bytes(), group)?;
         }
         if !gone.is_empty() {
             // Remove the placeholders again. Those before the first message are trimmed instead of deleted, because
             // XDEL would raise the greatest deleted ID.
             for id in gone.iter().filter(|id| first_id.is_some_and(|first_id| **id > first_id)) {
                 self.command(&[b"XDEL", key, id.to_string().as_bytes()]);
-                self.spill()?;
+                self.flush_if_full()?;
             }
             self.command(&[b"XTRIM", key, b"MAXLEN", stream.len().to_string().as_bytes()]);
-            self.stream_ids(key, stream, stream.entries_added);
+            self.write_stream_ids(key, stream, stream.entries_added);
         }
-        self.additions(key, stream)
+        self.write_idempotency_records(key, stream)
     }
 
     /// Writes the messages of a stream and a placeholder for each ID in `gone`, all in the order of their IDs. Returns
@@ -408,9 +408,9 @@ impl CommandSink {
         for entry in stream.range(StreamId::MIN, StreamId::MAX) {
             first_id.get_or_insert(entry.id);
             while let Some(id) = placeholders.next_if(|id| **id < entry.id) {
-                self.placeholder(key, *id)?;
+                self.write_placeholder(key, *id)?;
             }
-            self.head(3 + 2 * entry.field_count);
+            self.begin_command(3 + 2 * entry.field_count);
             self.arg(b"XADD");
             self.arg(key);
             self.arg(entry.id.to_string().as_bytes());
@@ -418,21 +418,21 @@ impl CommandSink {
                 self.element(name);
                 self.element(value);
             }
-            self.spill()?;
+            self.flush_if_full()?;
         }
         for id in placeholders {
-            self.placeholder(key, *id)?;
+            self.write_placeholder(key, *id)?;
         }
         Ok(first_id)
     }
 
-    fn placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
+    fn write_placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
         self.command(&[b"XADD", key, id.to_string().as_bytes(), b"x", b"y"]);
-        self.spill()
+        self.flush_if_full()
     }
 
     /// Writes XSETID with the stream's last ID, its greatest deleted ID, and `added` as its count of added messages.
-    fn stream_ids(&mut self, key: &[u8], stream: &Stream, added: u64) {
+    fn write_stream_ids(&mut self, key: &[u8], stream: &Stream, added: u64) {
         let last = stream.last_id.to_string();
         let added = added.to_string();
         let deleted = stream.max_deleted_id.to_string();
@@ -443,7 +443,7 @@ impl CommandSink {
     }
 
     /// Writes a consumer group with its consumers, their pending messages, and the messages that XNACK has released.
-    fn group(&mut self, key: &[u8], name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
+    fn write_consumer_group(&mut self, key: &[u8], name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
         let last = group.last_id.to_string();
         let read = group.entries_read.map_or_else(|| "-1".to_owned(), |read| read.to_string());
         self.command(&[b"XGROUP", b"CREATE", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
@@ -462,7 +462,7 @@ impl CommandSink {
                 let deliveries = deliveries.as_bytes();
                 let head = [b"XCLAIM", key, name, consumer.bytes(), b"0", id, b"TIME", time];
                 self.command(&[&head[..], &[b"RETRYCOUNT", deliveries, b"JUSTID", b"FORCE"]].concat());
-                self.spill()?;
+                self.flush_if_full()?;
             }
         }
         for id in group.given_back() {
@@ -471,13 +471,13 @@ impl CommandSink {
             let deliveries = pending.deliveries.to_string();
             let head = [b"XNACK", key, name, b"FAIL", b"IDS", b"1", id.as_bytes()];
             self.command(&[&head[..], &[b"RETRYCOUNT", deliveries.as_bytes(), b"FORCE"]].concat());
-            self.spill()?;
+            self.flush_if_full()?;
         }
         Ok(())
     }
 
     /// Writes the stream's idempotency records. Only records of existing entries can be expressed as commands.
-    fn additions(&mut self, key: &[u8], stream: &Stream) -> io::Result<()> {
+    fn write_idempotency_records(&mut self, key: &[u8], stream: &Stream) -> io::Result<()> {
         if (stream.idmp_duration, stream.idmp_maxsize) != stream::IDMP_DEFAULTS {
             let duration = stream.idmp_duration.to_string();
             let maxsize = stream.idmp_maxsize.to_string();
@@ -489,7 +489,7 @@ impl CommandSink {
             for (id, entry) in remembered.filter(|(_, entry)| stream.get(*entry).is_some()) {
                 let entry = entry.to_string();
                 self.command(&[b"XIDMPRECORD", key, producer.bytes(), id.bytes(), entry.as_bytes()]);
-                self.spill()?;
+                self.flush_if_full()?;
             }
         }
         Ok(())
@@ -506,22 +506,22 @@ impl PieceSink for CommandSink {
     }
 
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
-        self.begin();
+        self.write_preamble();
         for (db, entry) in piece.iter() {
             if self.db != Some(db) {
                 self.db = Some(db);
-                self.head(2);
+                self.begin_command(2);
                 self.arg(b"SELECT");
                 self.number(i64::from(db.0));
             }
-            self.entry(entry)?;
+            self.write_key(entry)?;
             after_key();
         }
         Ok(())
     }
 
     fn finish(&mut self) -> io::Result<u64> {
-        self.begin();
+        self.write_preamble();
         self.flush()?;
         self.sink.commit()?;
         Ok(self.written.load(Relaxed))

@@ -247,7 +247,7 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     }
     server.persistence.backup.state = BackupState::Sealing;
     pin(&mut server.persistence, &*server.host, names, Some(&manifest));
-    stop_temporary_file(server);
+    stop_temporary_aof(server);
     Ok(server.persistence.backup.pin_orders)
 }
 
@@ -257,7 +257,7 @@ fn is_temporary(server: &Server) -> bool {
 }
 
 /// Disables an AOF that was enabled only for a backup, and removes all its files if none existed before.
-fn stop_temporary_file(server: &mut Server) {
+fn stop_temporary_aof(server: &mut Server) {
     if !is_temporary(server) || server.persistence.aof.state == AofState::Off {
         return;
     }
@@ -311,7 +311,7 @@ pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>
     if !paths.is_empty() {
         server.persistence.aof.send(Order::Remove(paths));
     }
-    stop_temporary_file(server);
+    stop_temporary_aof(server);
 }
 
 /// BACKUP ABORT.

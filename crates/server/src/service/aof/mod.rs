@@ -64,9 +64,9 @@ pub use crate::server::apply::follow_consumers as follow;
 const SECOND_US: u64 = 1_000_000;
 /// Under `appendfsync always`, the next fsync is delayed briefly for the clients that were just answered, so that all
 /// writing clients share one fsync instead of forming two alternating groups. The delay is the last fsync's duration
-/// divided by this value, and at most `GATHERING_MAX_US`.
-const GATHERING_PART: u64 = 4;
-const GATHERING_MAX_US: u64 = 1000;
+/// divided by this value, and at most `GROUP_COMMIT_DELAY_US_MAX`.
+const GROUP_COMMIT_DIVISOR: u64 = 4;
+const GROUP_COMMIT_DELAY_US_MAX: u64 = 1000;
 /// The bounds on how long a turn waits for its own fsync under `appendfsync always`, so that its replies need not wait
 /// for another turn. Within these bounds it waits as long as the turn has taken so far. If requests are queued, it
 /// waits only the minimum.
@@ -460,7 +460,7 @@ pub fn settle(server: &mut Server) {
 }
 
 /// Records the end of the fsync in flight, if any. Under `appendfsync always`, the next fsync then waits briefly for as
-/// many clients as are held now (see `GATHERING_PART`).
+/// many clients as are held now (see `GROUP_COMMIT_DIVISOR`).
 fn finish_sync(server: &mut Server) {
     let aof = &mut server.persistence.aof;
     let Some(since) = aof.syncing_since.take() else { return };
@@ -470,7 +470,7 @@ fn finish_sync(server: &mut Server) {
     let sync_us = server.now.mono.since(since);
     server.metrics.note_latency(&server.config, server.now, "aof-fsync-always", sync_us / 1000);
     let expected_clients = server.held.len();
-    let delay_us = (sync_us / GATHERING_PART).min(GATHERING_MAX_US);
+    let delay_us = (sync_us / GROUP_COMMIT_DIVISOR).min(GROUP_COMMIT_DELAY_US_MAX);
     let deadline = server.now.mono.plus_us(delay_us);
     aof.gathering = (expected_clients, deadline);
 }
@@ -554,7 +554,7 @@ fn rewrite_if_grown(server: &mut Server) {
         return;
     }
     let Some(growth) = rewrite::excess_growth(&server.persistence.aof, &server.config) else { return };
-    let is_synced = is_synced_ahead(server);
+    let is_synced = sync_ahead_of_rewrite(server);
     if !is_synced {
         return;
     }
@@ -572,7 +572,7 @@ fn rewrite_if_grown(server: &mut Server) {
 /// Requests one fsync ahead of a rewrite if much of the file is unsynced, as under `appendfsync no`. Writers wait for
 /// the rewrite's first fsync, which could otherwise take seconds. Returns whether the rewrite may begin, which is false
 /// until the requested fsync has completed.
-pub(super) fn is_synced_ahead(server: &mut Server) -> bool {
+pub(super) fn sync_ahead_of_rewrite(server: &mut Server) -> bool {
     let aof = &server.persistence.aof;
     let is_behind = aof.writer.as_ref().is_some_and(|writer| writer.unsynced_bytes() > UNSYNCED_BYTES_MAX);
     if is_behind && !server.ext().is_aof_synced_ahead {

@@ -97,7 +97,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     // Switching files within a transaction would split it.
     let is_in_transaction = server.propagation.is_within_unit();
     let must_wait = !is_free || backup_needs_files || is_in_transaction;
-    let may_begin = if must_wait { false } else { aof::is_synced_ahead(server) };
+    let may_begin = if must_wait { false } else { aof::sync_ahead_of_rewrite(server) };
     if !may_begin {
         server.persistence.aof.rewrite_scheduled = true;
         return Err(RewriteRefusal::Scheduled);
