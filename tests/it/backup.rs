@@ -185,6 +185,33 @@ fn a_backup_waits_for_a_running_save() {
 }
 
 #[test]
+fn a_backup_waits_for_the_fsync_of_a_large_unsynced_aof() {
+    let mut node = start(&[YES, ("appendfsync", "no"), ("auto-aof-rewrite-percentage", "0")]);
+    let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'v'; 1 << 20]]);
+    // The fsync for the first backup, which is aborted, must not count for the second.
+    for is_aborted in [true, false] {
+        node.host.held_job.set(Some("aof"));
+        for _ in 0..65 {
+            node.send("writer", &request);
+        }
+        assert_eq!(node.ask("BACKUP START"), "OK");
+        node.advance_ms(1000);
+        assert_eq!(state(&mut node), "pending");
+        assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:0"));
+        if is_aborted {
+            node.send("operator", b"BACKUP ABORT\r\n");
+        }
+        node.host.held_job.set(None);
+        node.advance_ms(1000);
+    }
+    assert_eq!(state(&mut node), "incrementing");
+    assert_eq!(node.ask("BACKUP SEAL"), "OK");
+    node.advance_ms(1000);
+    assert_eq!(node.node.server.persistence.aof.rewrites, 1);
+    assert_eq!(restored(&node.host.disk.after_crash()).ask("STRLEN k"), "(int) 1048576");
+}
+
+#[test]
 fn an_aborted_backup_leaves_no_files() {
     for (end, why) in [
         ("BACKUP ABORT", "aborted by user"),

@@ -97,7 +97,12 @@ pub(crate) fn begin_pending(server: &mut Server) {
     if is_busy {
         return;
     }
-    let aof = &persistence.aof;
+    // The backup stays pending during this fsync, because `rewrite::request` would only schedule its rewrite.
+    let is_synced = aof::sync_ahead_of_rewrite(server);
+    if !is_synced {
+        return;
+    }
+    let aof = &server.persistence.aof;
     let turns_on = aof.state == AofState::Off;
     let removes_aof = turns_on && aof.manifest.is_empty() && aof.manifest.history.is_empty();
     let backup = &mut server.persistence.backup;
@@ -299,6 +304,10 @@ pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>
     log::warning(&format!("BACKUP: failed: {why}"));
     if server.persistence.backup.state == BackupState::Sealing {
         refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {reply}"));
+    }
+    if server.persistence.backup.state == BackupState::Pending && !server.persistence.aof.rewrite_scheduled {
+        // No rewrite follows the fsync that the backup may have requested, so a later rewrite needs its own.
+        server.ext_mut().is_aof_synced_ahead = false;
     }
     let backup = &mut server.persistence.backup;
     backup.state = BackupState::Failed;
