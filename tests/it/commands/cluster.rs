@@ -669,6 +669,34 @@ fn an_export_fails_if_the_target_requests_the_pause_during_the_snapshot() {
     assert!(status.contains("does not fit the state"), "{status}");
 }
 
+/// A master with half of the slots. The test plays the other master, which sends these extensions, on all links.
+fn migration_member(extensions: Vec<Extension>) -> TestNode {
+    let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", extensions);
+    node.links = Some(Vec::new());
+    node
+}
+
+#[test]
+fn an_import_from_redis_reads_a_command_that_exceeds_its_buffer_limit() {
+    let mut node = migration_member(vec![Extension::Ambiguous(vec![b'a'; 40])]);
+    node.ask("CLUSTER MIGRATION IMPORT 16383 16383");
+    let writes = accept_slot_link(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
+    let snapshot = accept_slot_link(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n"]);
+    for (link, size) in [(snapshot, 5 << 20), (writes, 100 << 10)] {
+        let incomplete = format!("*3\r\n$3\r\nSET\r\n$3\r\n6ZJ\r\n${size}\r\n{}", "v".repeat(size));
+        node.node.link_received(link, incomplete.as_bytes());
+        node.turn();
+        assert!(node.node.takes_from(link), "the rest of a command of {size} bytes is read");
+        node.node.link_received(link, b"\r\n");
+        assert!(!node.node.takes_from(link), "the limit applies once the command can be executed");
+        if link == snapshot {
+            node.node.link_received(link, b"CLUSTER SYNCSLOTS SNAPSHOT-EOF\r\n");
+        }
+        node.turn();
+        assert_eq!(node.node.server.slot_moves.imports.len(), 1);
+    }
+}
+
 #[test]
 fn starting_an_export_does_not_acknowledge_an_unsynced_write() {
     let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");

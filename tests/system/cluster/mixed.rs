@@ -29,6 +29,9 @@ fn under_writes(six: &mut Six, act: impl FnOnce(&mut Six) -> usize) {
 fn slots_migrate_atomically_to_redis_8_and_back() {
     let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     let mut six = Six::start_of([&redis, RUSSET, RUSSET, RUSSET, &redis, RUSSET], &[]);
+    // This value exceeds the buffer in which the target receives the snapshot.
+    six.ask::<()>(0, "CONFIG SET rdbcompression no");
+    six.ask::<()>(2, "SETRANGE {6ZJ}large 6000000 x");
     under_writes(&mut six, |six| {
         for _ in 0..3 {
             for (from, to) in [(2, 0), (0, 1), (1, 2)] {

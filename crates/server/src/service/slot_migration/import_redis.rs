@@ -202,11 +202,16 @@ pub fn takes_from(server: &Server, number: u64) -> bool {
     let Some(import) = server.slot_moves.imports.get(&import_number) else { return true };
     let Some(fetch) = &import.fetch else { return true };
     match &fetch.keys {
-        Some(keys) if keys.number == number => keys.stream.len() < WAITING_MAX,
+        Some(keys) if keys.number == number => !is_buffer_full(keys, WAITING_MAX),
         // Writes made during the snapshot are buffered here, because the source would consider a link dead if it is not
         // read.
-        _ => !fetch.has_all_keys || fetch.writes.stream.len() < LAG_MAX,
+        _ => !fetch.has_all_keys || !is_buffer_full(&fetch.writes, LAG_MAX),
     }
+}
+
+/// A command or transaction longer than the limit must be received in full before anything can be executed.
+fn is_buffer_full(link: &FetchLink, bytes_max: usize) -> bool {
+    link.stream.len() >= bytes_max && link.stream.has_more()
 }
 
 /// Is there more to execute?
