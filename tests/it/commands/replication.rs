@@ -439,3 +439,20 @@ fn a_replica_redirects_a_client_that_supports_redirects() {
         "#,
     );
 }
+
+#[test]
+fn a_replica_over_both_the_output_limit_and_the_spill_limit_is_counted_once() {
+    let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
+    node.send("r", b"PSYNC ? -1\r\n");
+    node.advance_ms(1000);
+    node.stop_reading("r");
+    assert_eq!(node.ask("CONFIG SET client-output-buffer-limit \"replica 1mb 0 0\""), "OK");
+    // The log piles up in memory between two runs of the cron, as if the disk were stalled.
+    node.host.holds_jobs.set(true);
+    let chunk = vec![b'\n'; 1 << 20];
+    for _ in 0..300 {
+        node.node.server.replication.log.append(&chunk);
+    }
+    russet::service::replication::master::cron(&mut node.node.server);
+    assert_eq!(node.node.server.stats.client_output_buffer_limit_disconnections, 1);
+}

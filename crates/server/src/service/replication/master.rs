@@ -65,7 +65,6 @@ const SYNC_PARTIAL_OK: usize = 1;
 const SYNC_PARTIAL_ERR: usize = 2;
 
 /// A replica, and the bytes of the log that are kept for it.
-#[derive(PartialEq, Eq)]
 struct Lag {
     client: u64,
     bytes: u64,
@@ -710,11 +709,15 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     if unspilled_bytes > STUCK_MAX
         && !had_retained_log
         && let Some(lag) = largest_lag(cx.replication)
-        && !over_limit.contains(&lag)
     {
         over_limit.push(lag);
     }
     for Lag { client, bytes } in over_limit {
+        // A replica may exceed both limits, and it stays in the list until its connection has been closed.
+        let is_disconnected = cx.clients.get(ClientId(client)).is_none_or(|client| client.is_gone());
+        if is_disconnected {
+            continue;
+        }
         let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!(
             "Client id={client} addr={name} flags=S omem={bytes} scheduled to be closed ASAP for overcoming of output buffer \
