@@ -698,6 +698,29 @@ fn an_import_from_redis_reads_a_command_that_exceeds_its_buffer_limit() {
 }
 
 #[test]
+fn an_export_tolerates_refused_functions_but_no_failed_auth() {
+    const LIBRARY: &str = r##""#!lua name=lib\nredis.register_function('f', function() return 1 end)""##;
+    let cases = [
+        (false, "-ERR unknown command 'AUTH'\r\n+OK\r\n", "Failed to AUTH"),
+        (true, "-ERR unknown command 'AUTH'\r\n+OK\r\n+OK\r\n", "Failed to AUTH"),
+        (true, "+OK\r\n-NOPERM no functions\r\n+OK\r\n", "snapshotting"),
+    ];
+    for (has_functions, replies, expected) in cases {
+        // Only a target without slots is sent the functions.
+        let mut node = member("master - 0 0 1 connected 0-16383", "master - 0 0 2 connected");
+        node.links = Some(Vec::new());
+        assert_eq!(node.ask("CONFIG SET masterauth secret"), "OK");
+        if has_functions {
+            assert_eq!(node.ask(&format!("FUNCTION LOAD {LIBRARY}")), "lib");
+        }
+        assert_eq!(node.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 100 NODE {B}")), "OK");
+        accept_slot_link(&mut node, &[replies]);
+        let status = node.ask("CLUSTER GETSLOTMIGRATIONS");
+        assert!(status.contains(expected), "{replies}: {status}");
+    }
+}
+
+#[test]
 fn starting_an_export_does_not_acknowledge_an_unsynced_write() {
     let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");
     assert_eq!(node.ask("CONFIG SET appendonly yes appendfsync always"), "OK");

@@ -1,7 +1,7 @@
 //! The state of atomic slot migrations, for `service::slot_migration`, CLUSTER GETSLOTMIGRATIONS and CLUSTER MIGRATION
 //! STATUS.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
@@ -304,6 +304,8 @@ pub struct SlotMigrations {
     pub(crate) input_bytes_peak: usize,
     /// The user and password of the exports that are still connecting and do not use `masterauth`, by export number.
     pub(crate) logins: BTreeMap<u64, [Vec<u8>; 2]>,
+    /// The numbers of the exports whose handshake includes FUNCTION RESTORE.
+    pub(crate) exports_with_functions: BTreeSet<u64>,
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,

@@ -250,6 +250,7 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     let login = cx.slot_moves.logins.remove(&number);
     let replies_due = match target.and_then(|target| slot_transfer::functions_for(cx.libraries, target)) {
         Some(payload) => {
+            cx.slot_moves.exports_with_functions.insert(number);
             greet(cx.actions, cx.config, number, login, &[&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"], &words])
         }
         None => greet(cx.actions, cx.config, number, login, &[&words]),
@@ -291,13 +292,13 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
-/// Whether an error reply in the handshake may be ignored. `due` is the number of outstanding replies, including this
-/// one. The second-to-last reply answers FUNCTION RESTORE, which may fail. Without functions it answers AUTH, which
-/// must succeed.
+/// Whether an error reply may be ignored in a handshake that includes FUNCTION RESTORE. `due` is the number of
+/// outstanding replies, including this one. The second-to-last reply answers that command, which may fail.
 fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
-    const LOGIN_ERRORS: [&str; 4] = ["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"];
-    let is_login_error = LOGIN_ERRORS.iter().any(|prefix| reply.starts_with(prefix));
-    let is_tolerated = due == 2 && !is_login_error;
+    // These errors refuse the connection itself, whatever its first request is.
+    const CONNECTION_ERRORS: [&str; 2] = ["-ERR max number", "-DENIED"];
+    let is_connection_refused = CONNECTION_ERRORS.iter().any(|prefix| reply.starts_with(prefix));
+    let is_tolerated = due == 2 && !is_connection_refused;
     if is_tolerated {
         log::warning(&format!("Cannot copy the functions to the target node: {}", log::user_data(reply.trim_end())));
     }
@@ -314,7 +315,9 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
-    if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, tolerate_refused_functions) {
+    let has_sent_functions = server.slot_moves.exports_with_functions.contains(&number);
+    let is_tolerated = |reply: &str, due| has_sent_functions && tolerate_refused_functions(reply, due);
+    if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, is_tolerated) {
         // The reply to ESTABLISH is the last one, so an error in an earlier reply means that authentication has failed.
         let message = if export.replies_due > 1 {
             format!("Failed to AUTH to target node: {text}")
@@ -707,6 +710,7 @@ pub(crate) fn is_failing_over(server: &Server) -> bool {
 /// Finishes an export. This node keeps the slots unless another master has already claimed them.
 fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(mut export) = server.slot_moves.exports.remove(&number) else { return };
+    server.slot_moves.exports_with_functions.remove(&number);
     if export.walking.is_some() {
         server.keyspace.end_slot_walk();
     }
