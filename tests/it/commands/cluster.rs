@@ -720,6 +720,68 @@ fn an_export_tolerates_refused_functions_but_no_failed_auth() {
     }
 }
 
+/// The source of an export that has paused writes to the key `b`, and its link to the target.
+fn paused_export() -> (TestNode, LinkId) {
+    let mut node = migration_member(Vec::new());
+    assert_eq!(node.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3301 NODE {B}")), "OK");
+    assert_eq!(node.ask("CONFIG SET slot-migration-max-failover-repl-bytes -1"), "OK");
+    let link = accept_slot_link(&mut node, &["+OK\r\n"]);
+    node.advance_ms(10);
+    node.node.link_received(link, b"CLUSTER SYNCSLOTS REQUEST-PAUSE\r\n");
+    node.turn();
+    (node, link)
+}
+
+/// Checks that `disturb` aborts a paused export, but leaves writes paused once the target may claim the slots.
+fn assert_aborts_only_before_the_grant(disturb: fn(&mut TestNode)) {
+    for is_granted in [false, true] {
+        let (mut node, link) = paused_export();
+        if is_granted {
+            node.node.link_received(link, b"CLUSTER SYNCSLOTS REQUEST-FAILOVER\r\n");
+        }
+        node.send("w", b"SET b 1\r\n");
+        assert_eq!(node.read("w"), None);
+        disturb(&mut node);
+        node.advance_ms(300);
+        let expected = if is_granted { None } else { Some("OK") };
+        assert_eq!(node.read("w").as_deref(), expected, "granted: {is_granted}");
+    }
+}
+
+#[test]
+fn client_kill_aborts_an_export_only_before_the_grant() {
+    assert_aborts_only_before_the_grant(|node| {
+        let id = node.node.server.slot_moves.exports.values().find_map(|export| export.client).expect("a client");
+        let operator = node.client("a");
+        node.node.receive(operator, format!("CLIENT KILL ID {}\r\n", id.0).as_bytes());
+        // The reactor ignores the request to close a pseudo-client, which has no connection.
+        node.node.take_actions();
+    });
+}
+
+#[test]
+fn a_flush_aborts_an_export_only_before_the_grant() {
+    // FLUSHALL waits for the end of the pause, but DEBUG RELOAD flushes like this at any time.
+    assert_aborts_only_before_the_grant(|node| {
+        node.node.server.keyspace.flush(None, false);
+    });
+}
+
+#[test]
+fn the_output_limit_aborts_an_export_only_before_the_grant() {
+    assert_aborts_only_before_the_grant(|node| {
+        assert_eq!(node.ask("CONFIG SET client-output-buffer-limit \"replica 1 0 0\""), "OK");
+    });
+}
+
+#[test]
+fn losing_one_of_its_slots_aborts_an_export_only_before_the_grant() {
+    assert_aborts_only_before_the_grant(|node| {
+        assert_eq!(node.ask("CONFIG SET cluster-require-full-coverage no"), "OK");
+        assert_eq!(node.ask("CLUSTER DELSLOTS 3301"), "OK");
+    });
+}
+
 #[test]
 fn starting_an_export_does_not_acknowledge_an_unsynced_write() {
     let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");

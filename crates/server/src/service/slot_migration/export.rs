@@ -521,7 +521,7 @@ pub fn work(server: &mut Server) {
             result = collect(cx, number);
         }
         if let Err(why) = result {
-            abort(server, number, &why);
+            abort_unless_granted(server, number, &why);
         }
         pause_if_ready(server, number);
         flush(&mut MigrationContext::of(server), number);
@@ -738,6 +738,15 @@ pub(crate) fn abort(server: &mut Server, number: u64, message: &str) {
     finish(server, number, MoveState::Failed, message);
 }
 
+/// Aborts an export for a local reason, unless the target may claim the slots. An abort resumes writes, and the claim
+/// would discard them.
+fn abort_unless_granted(server: &mut Server, number: u64, message: &str) {
+    let Some(export) = server.slot_moves.exports.get(&number) else { return };
+    if export.about.state != MoveState::Granted {
+        abort(server, number, message);
+    }
+}
+
 /// CLUSTER CANCELSLOTMIGRATIONS: cancels all exports, or the one named, except those whose target may already own the
 /// slots. Returns the number of matching exports, including those exceptions.
 pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
@@ -772,7 +781,8 @@ pub fn abort_for_memory(server: &mut Server) {
 pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool) {
     let is_touched = |export: &Export| export.about.slots.iter().any(|slot| slots.has(slot));
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
-    for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
+    let finished = touched.filter(|(_, export)| !awaits_claim(server.cluster.as_deref(), export));
+    for number in finished.map(|(number, _)| *number).collect::<Vec<_>>() {
         finish_without_slots(server, number);
     }
     if let Some(sync) = &mut server.sync_replication {
@@ -788,6 +798,14 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
         begin_trim(&mut server.slot_moves, &server.keyspace);
         delete_leftovers(server, SLICE_US);
     }
+}
+
+/// Whether the target may claim slots that this node still owns, so that writes to them must stay paused. An offer does
+/// not count, because the in-sync record freezes its slots.
+fn awaits_claim(cluster: Option<&Cluster>, export: &Export) -> bool {
+    let Some(cluster) = cluster else { return false };
+    let owns_any = export.about.slots.iter().any(|slot| cluster.nodes().owner(slot) == Some(MYSELF));
+    export.granted_at.is_some() && owns_any
 }
 
 /// Handles this master becoming a replica, either of its successor or of the target that received its last slots.
@@ -898,14 +916,14 @@ pub fn end_leftovers(server: &mut Server) {
     }
 }
 
-/// Aborts all migrations after a flush: the peer has keys that no longer exist here.
+/// Aborts all migrations after a flush, except granted exports: the peer has keys that no longer exist here.
 pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if flushes != server.slot_moves.flushes_seen {
         server.slot_moves.flushes_seen = flushes;
         let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
         for number in numbers {
-            abort(server, number, FLUSHED);
+            abort_unless_granted(server, number, FLUSHED);
         }
         import::abort_all(&mut MigrationContext::of(server), FLUSHED);
     }
@@ -918,7 +936,9 @@ pub fn cron(server: &mut Server) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for number in numbers {
         let Some(export) = server.slot_moves.exports.get(&number) else { continue };
-        if is_killed(server, export.client) {
+        // The target may claim granted slots even without the link.
+        let is_granted = export.about.state == MoveState::Granted;
+        if !is_granted && is_killed(server, export.client) {
             abort(server, number, LOST_TARGET);
         } else if export.is_offered {
             // An offer has no timeout: only the in-sync record of the target's shard resolves it.
