@@ -259,6 +259,18 @@ fn two_unsettled_winners_do_not_confirm_each_other() {
 }
 
 #[test]
+fn an_unsettled_winner_does_not_help_to_replace_its_rivals_voter() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    run_until_won(&mut scene, B, |world| partition(world, &[A, VOTERS[0]]));
+    scene.run(30_000);
+    assert!(!is_master(&scene.world, VOTERS[0] + 3));
+    assert!(!serves(&scene.world, B));
+    scene.settle();
+    assert_eq!(scene.history.check_writes(&mut scene.world, 0, |_| true), Ok(()));
+}
+
+#[test]
 fn a_revoked_winner_replaces_a_master_that_exits_without_files() {
     for returns in [false, true] {
         let mut scene = Scene::new(Files::None);

@@ -80,6 +80,11 @@ impl Cluster {
         if self.last_vote_epoch == self.current_epoch {
             return Err("already voted in this epoch".to_owned());
         }
+        // The former master may still use this shard's vote on the other side of a partition.
+        let is_after_failure = !header.message_flags.has(MessageFlags::FORCE_ACK);
+        if is_after_failure && self.is_unsettled_winner() {
+            return Err("this node's own failover is undecided".to_owned());
+        }
         let unknown_master = "it is not a replica of a known master";
         let candidate = self.nodes.get(sender).filter(|node| node.is_replica()).ok_or(unknown_master)?;
         let key = candidate.master.ok_or(unknown_master)?;
