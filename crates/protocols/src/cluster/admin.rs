@@ -102,7 +102,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER REPLICATE NO ONE: this replica becomes a master without slots, in a shard of its own. The caller deletes its keys.
+    /// CLUSTER REPLICATE NO ONE: this replica becomes a master without slots, in a shard of its own. The caller deletes
+    /// its keys.
     pub fn leave_shard(&mut self, now: Now) {
         self.now = now;
         self.become_master();
@@ -145,7 +146,7 @@ impl Cluster {
             self.last_vote_epoch = 0;
             log::notice(&format!("Node hard reset, now I'm {id}"));
         }
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.finish_call();
         Ok(())
     }
@@ -163,7 +164,7 @@ impl Cluster {
             self.importing.remove(slot);
             self.nodes.assign(*slot, Some(MYSELF));
         }
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.finish_call();
         Ok(())
     }
@@ -182,7 +183,7 @@ impl Cluster {
             self.migrating.remove(slot);
             self.nodes.assign(*slot, None);
         }
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.finish_call();
         Ok(())
     }
@@ -211,7 +212,7 @@ impl Cluster {
         self.now = now;
         self.migrating.clear();
         self.nodes.disown(MYSELF);
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.finish_call();
     }
 
@@ -233,8 +234,8 @@ impl Cluster {
             SlotAction::Stable => {}
         }
         match action {
-            SlotAction::Migrating(_) => self.check_open(slot, true),
-            SlotAction::Importing(_) => self.check_open(slot, false),
+            SlotAction::Migrating(_) => self.check_can_migrate(slot),
+            SlotAction::Importing(_) => self.check_can_import(slot),
             SlotAction::Node(to) if has_keys && to != MYSELF && self.nodes.owner(slot) == Some(MYSELF) => {
                 Err(CommandError::err(format!(
                     "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
@@ -256,13 +257,13 @@ impl Cluster {
         let source = self.importing.get(&slot).copied();
         match action {
             SlotAction::Node(to) => self.complete_slot_migration(slot, to, has_keys),
-            note => self.note(slot, note),
+            _ => self.set_migration_state(slot, action),
         }
         // After a crash, gossip restores the slots of other nodes, but not this node's own state.
         let has_changed_own_state = self.nodes.myself().slot_count != slot_count
             || self.migrating.get(&slot).copied() != target
             || self.importing.get(&slot).copied() != source;
-        self.touch(if has_changed_own_state { SaveNeed::Synced } else { SaveNeed::Gathered });
+        self.mark_changed(if has_changed_own_state { SaveNeed::Synced } else { SaveNeed::Batched });
         self.finish_call();
         Ok(())
     }
@@ -272,11 +273,21 @@ impl Cluster {
     /// # Errors
     /// If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
     pub fn check_open(&self, slot: Slot, leaves: bool) -> Result<(), CommandError> {
-        match (self.nodes.owner(slot) == Some(MYSELF), leaves) {
-            (false, true) => Err(CommandError::err(format!("I'm not the owner of hash slot {slot}"))),
-            (true, false) => Err(CommandError::err(format!("I'm already the owner of hash slot {slot}"))),
-            _ => Ok(()),
+        if leaves { self.check_can_migrate(slot) } else { self.check_can_import(slot) }
+    }
+
+    fn check_can_migrate(&self, slot: Slot) -> Result<(), CommandError> {
+        if self.nodes.owner(slot) != Some(MYSELF) {
+            return Err(CommandError::err(format!("I'm not the owner of hash slot {slot}")));
         }
+        Ok(())
+    }
+
+    fn check_can_import(&self, slot: Slot) -> Result<(), CommandError> {
+        if self.nodes.owner(slot) == Some(MYSELF) {
+            return Err(CommandError::err(format!("I'm already the owner of hash slot {slot}")));
+        }
+        Ok(())
     }
 
     /// Completes a slot's migration by assigning it to `to`.
@@ -302,7 +313,7 @@ impl Cluster {
             self.importing.remove(&slot);
             // Take a new epoch, so that this claim wins against the former owner's. No election is needed, because the
             // former owner has no keys left in the slot.
-            self.bump();
+            self.ensure_highest_epoch();
             self.announce_claim();
         }
     }
@@ -324,7 +335,7 @@ impl Cluster {
         self.nodes.myself_mut().config_epoch = epoch;
         self.current_epoch = self.current_epoch.max(epoch);
         log::notice(&format!("configEpoch set to {epoch} via CLUSTER SET-CONFIG-EPOCH"));
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.finish_call();
         Ok(())
     }
@@ -333,13 +344,13 @@ impl Cluster {
     /// incremented, and its value.
     pub fn bump_epoch(&mut self, now: Now) -> (bool, u64) {
         self.now = now;
-        let has_bumped = self.bump();
+        let has_bumped = self.ensure_highest_epoch();
         self.finish_call();
         (has_bumped, self.nodes.myself().config_epoch)
     }
 
     /// Takes a new configuration epoch without votes, unless this node already has the highest. Returns whether it did.
-    pub(super) fn bump(&mut self) -> bool {
+    pub(super) fn ensure_highest_epoch(&mut self) -> bool {
         let highest = self.nodes.iter().map(|(_, node)| node.config_epoch).max().unwrap_or(0);
         let own = self.nodes.myself().config_epoch;
         if own != 0 && own == highest.max(self.current_epoch) {
@@ -349,7 +360,7 @@ impl Cluster {
         let epoch = self.current_epoch;
         self.nodes.myself_mut().config_epoch = epoch;
         log::notice(&format!("New configEpoch set to {epoch}"));
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         true
     }
 
@@ -359,6 +370,7 @@ impl Cluster {
     /// If this node is not a replica, or its master is unavailable for a coordinated failover.
     pub fn failover(&mut self, now: Now, how: Failover) -> Result<(), CommandError> {
         self.now = now;
+        // During an arbitration, this master waits for the others to decide the outcome of a graceful failover.
         if how == Failover::Takeover && self.arbitration.is_some() {
             self.overrule_arbitration();
             self.finish_call();
@@ -375,6 +387,7 @@ impl Cluster {
             // promoted the replica by then, in an early failover, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
+                // The operator wants this node as the master, so it must not return the role to the former master.
                 self.cancel_failback();
                 return Ok(());
             }
@@ -397,6 +410,7 @@ impl Cluster {
             Failover::Force => log::warning("Forced failover user request accepted."),
             Failover::Takeover => {
                 log::warning("Taking over the master (user request).");
+                // Skip any epochs that the master may have taken without this node's knowledge.
                 self.current_epoch += super::election::EPOCHS_AHEAD;
                 self.trust_gossip_for_skipped_pings();
                 self.take_over(self.current_epoch);
@@ -404,7 +418,8 @@ impl Cluster {
                 return Ok(());
             }
         }
-        self.begin_manual_failover(key, how == Failover::Force);
+        let is_forced = how == Failover::Force;
+        self.begin_manual_failover(key, is_forced);
         self.election_step();
         self.finish_call();
         Ok(())

@@ -2,6 +2,9 @@
 //!
 //! A voter keeps no state of its own for a dispute. Its promise is `lastVoteEpoch`, and the claim that it has accepted
 //! is the slots' owner. Both are in nodes.conf before it answers.
+//!
+//! An arbitration settles a *dispute*: a graceful failover whose outcome is unknown to the former master or to the
+//! elected replica. The *voters* are the masters with slots.
 
 use super::node::NodeKey;
 use super::wire::{Body, Header};
@@ -49,6 +52,8 @@ impl Message {
 }
 
 impl Cluster {
+    /// Answers a master's request as a voter, or passes a voter's answer to this node's own arbitration. A master whose
+    /// claim is stale gets an UPDATE instead of an answer.
     pub(super) fn handle_arbitration_message(&mut self, sender: NodeKey, header: &Header, kind: u8, payload: &[u8]) {
         let Some(message) = Message::parse(kind, payload) else { return };
         let is_request = matches!(message.kind, MessageKind::VoteRequest | MessageKind::ConfirmationRequest);
@@ -58,7 +63,7 @@ impl Cluster {
         }
         // A shard's vote stays with its former master until its own dispute is settled.
         let is_arbiter = self.nodes.myself().is_voter() && !self.is_unsettled_winner();
-        if !is_arbiter || header.master.is_some() {
+        if !is_arbiter || !header.is_from_master() {
             return;
         }
         if let Some(owner) = self.newer_owner(header) {
@@ -78,7 +83,7 @@ impl Cluster {
         let vote = Message { kind: MessageKind::Vote, epoch };
         if node.arbitration_vote == Some(epoch) {
             // The first answer was lost, or is still waiting for the disk.
-            self.send_saved(master, self.header(), vote.emit());
+            self.send_after_save(master, self.header(), vote.emit());
             return;
         }
         // The winner of an automatic or forced election accepts writes at once, so it must not be outbid. The master
@@ -92,11 +97,11 @@ impl Cluster {
             return;
         }
         let Some(node) = self.nodes.get_mut(master) else { return };
-        log::notice(&format!("Voting for {} to keep its slots in epoch {epoch}", node.shown_at()));
+        log::notice(&format!("Voting for {} to keep its slots in epoch {epoch}", node.shown_with_address()));
         node.arbitration_vote = Some(epoch);
         self.last_vote_epoch = epoch;
         self.save_later(SaveNeed::Synced);
-        self.send_saved(master, self.header(), vote.emit());
+        self.send_after_save(master, self.header(), vote.emit());
     }
 
     /// Answers a master that asks whether its claim is stored. This voter knows no newer claim to its slots.
@@ -110,7 +115,7 @@ impl Cluster {
         let has_claim = self.nodes.get(master).is_some_and(|node| node.is_voter() && node.config_epoch == epoch);
         if has_claim {
             self.save_later(SaveNeed::Synced);
-            self.send_saved(master, self.header(), Message { kind: MessageKind::Confirmation, epoch }.emit());
+            self.send_after_save(master, self.header(), Message { kind: MessageKind::Confirmation, epoch }.emit());
         }
     }
 }

@@ -89,6 +89,7 @@ impl Arbitration {
         }
     }
 
+    /// Starts `phase` without any grants. Its request is due immediately.
     fn enter(&mut self, phase: Phase, now: MonoTime) {
         self.phase = phase;
         self.granted_by.clear();
@@ -135,7 +136,7 @@ impl Cluster {
     pub(super) fn restore_dispute(&mut self, dispute: Dispute) {
         // A master may have followed the winner just before its crash. Without other voters, nothing would keep it
         // from displacing that winner.
-        let lacks_witness = dispute.party == Party::FormerMaster && self.nodes.size() == 1;
+        let lacks_witness = dispute.party == Party::FormerMaster && self.nodes.voter_count() == 1;
         if !lacks_witness {
             self.arbitration = Some(Arbitration::new(dispute));
         }
@@ -147,7 +148,8 @@ impl Cluster {
         debug_assert!(self.arbitration.is_none(), "no failover starts during an arbitration");
         let mut arbitration = Arbitration::new(dispute);
         // The server lifts the pause by its own timer, so requests must begin to fail a little earlier.
-        arbitration.paused_until = Some(MonoTime(pause_end.0.saturating_sub(CRON_US)));
+        let MonoTime(pause_end_us) = pause_end;
+        arbitration.paused_until = Some(MonoTime(pause_end_us.saturating_sub(CRON_US)));
         if dispute.party == Party::Winner {
             arbitration.next_request_at = self.now.mono.plus_us(CONCESSION_US);
         }
@@ -192,7 +194,7 @@ impl Cluster {
             "The outcome of the graceful failover is unknown; serving no keys until a majority has decided it",
         );
         arbitration.paused_until = None;
-        self.has_changed = true;
+        self.needs_state_update = true;
     }
 
     /// Starts the first phase, or another election if the current phase's epoch is outdated.
@@ -239,7 +241,7 @@ impl Cluster {
         // disjoint. It belongs to the former master, and the winner needs enough of the others to deny it a majority.
         let needed = match arbitration.dispute.party {
             Party::FormerMaster => self.nodes.quorum() - 1,
-            Party::Winner => self.nodes.size().div_ceil(2),
+            Party::Winner => self.nodes.voter_count().div_ceil(2),
         };
         let voters = self.nodes.iter().filter(|(_, node)| node.is_voter());
         let granted = voters.filter(|(key, _)| arbitration.granted_by.contains(key)).count();
@@ -254,8 +256,8 @@ impl Cluster {
         // An operator's CLUSTER BUMPEPOCH may have raised the epoch further in the meantime.
         let myself = self.nodes.myself_mut();
         myself.config_epoch = myself.config_epoch.max(epoch);
-        self.touch(SaveNeed::Synced);
-        self.save_first();
+        self.mark_changed(SaveNeed::Synced);
+        self.queue_pending_save();
         self.announce_claim();
     }
 
@@ -281,6 +283,7 @@ impl Cluster {
         }
     }
 
+    /// The request that the voters must grant in the current phase. None before the first phase.
     fn current_request(&self) -> Option<Message> {
         match self.arbitration.as_ref()?.phase {
             Phase::Pending => None,
@@ -329,6 +332,7 @@ impl Cluster {
     /// Decides the dispute in this node's favor without votes, for CLUSTER FAILOVER TAKEOVER.
     pub(super) fn overrule_arbitration(&mut self) {
         log::warning("Keeping the slots without a majority (user request).");
+        // Skip any epochs that the rival may have taken without this node's knowledge.
         self.current_epoch += EPOCHS_AHEAD;
         self.claim_in_epoch(self.current_epoch);
         self.end_arbitration();
@@ -338,7 +342,7 @@ impl Cluster {
     pub(super) fn end_arbitration(&mut self) {
         if self.arbitration.take().is_some() {
             self.emit_event(Event::ResumeWrites);
-            self.touch(SaveNeed::Lazy);
+            self.mark_changed(SaveNeed::Lazy);
             // A failover request or a shutdown may be waiting for this.
             self.wake_at(self.now.mono);
         }

@@ -1,4 +1,7 @@
 //! Decides whether this replica may start a failover election, and for which reason.
+//!
+//! Under `sync-replication`, the *in-sync set* lists the nodes of a shard that have every acknowledged write. An
+//! *early* failover replaces a master before the node timeout. A *run* is the random ID of one process of a node.
 
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags};
@@ -69,6 +72,7 @@ impl Candidacy {
         self.origin = Origin::Foreign;
     }
 
+    /// Logs the obstacle to an election, unless it is the same as at the previous call.
     fn log_if_new(&mut self, obstacle: Option<&'static str>) {
         if obstacle != self.logged
             && let Some(why) = obstacle
@@ -133,6 +137,7 @@ impl Cluster {
         self.candidacy.is_refused = true;
     }
 
+    /// This replica's master. None on a master, or if the master is unknown.
     pub fn master_node(&self) -> Option<&Node> {
         self.nodes.get(self.nodes.myself().master?)
     }
@@ -149,14 +154,16 @@ impl Cluster {
 
     /// Could this replica replace a master that has restarted with older data?
     pub fn can_replace_stale_master(&self) -> bool {
+        // `cluster-fail-on-refused` enables failovers before the node timeout.
         self.can_replace_empty_master() && self.settings.fail_on_refused && !self.readiness.is_not_durable
     }
 
     /// Whether this replica has restarted too, or its master announced its shutdown. In that case, older data on the
     /// master may be a deliberately restored backup.
     pub fn follows_planned_stop(&self) -> bool {
-        let was_shut_down =
-            |master: &Node| master.process.was_shut_down || master.process.pushed.has(StatusFlags::SHUTTING_DOWN);
+        let was_shut_down = |master: &Node| {
+            master.process.was_shut_down || master.process.inbound_flags.has(StatusFlags::SHUTTING_DOWN)
+        };
         self.candidacy.origin == Origin::Files || self.master_node().is_some_and(was_shut_down)
     }
 
@@ -254,13 +261,14 @@ impl Cluster {
     /// The condition, if any, that forbids an election before the node timeout. Until that timeout, the master could
     /// still return with more data.
     fn obstacle_before_timeout(&self, master: &Node) -> Option<&'static str> {
-        let has_all = self.readiness.has_complete_stream && master.process.pushed.has(StatusFlags::IN_SYNC);
+        // The stream is complete if it ended with a clean EOF, and everything received has been applied.
+        let has_all = self.readiness.has_complete_stream && master.process.inbound_flags.has(StatusFlags::IN_SYNC);
         if !has_all && !self.has_in_sync_set() {
             return Some(
                 "the master has exited, but this replica may lack its last writes. Waiting for the node timeout.",
             );
         }
-        if self.readiness.durability < master.process.pushed.durability() {
+        if self.readiness.durability < master.process.inbound_flags.durability() {
             return Some("this replica has weaker persistence settings than its master. Waiting for the node timeout.");
         }
         self.readiness.is_not_durable.then_some("this replica cannot persist writes yet. Waiting for the node timeout.")
@@ -273,6 +281,7 @@ impl Cluster {
         let mut witnesses = 0;
         for (_, node) in self.nodes.iter().filter(|(key, node)| *key != MYSELF && node.data_received >= since) {
             let status = node.process.status;
+            // The `MASTER_` flags describe this replica's master, as the sender sees it.
             if status.has(StatusFlags::MASTER_LINKED) {
                 return false;
             }
@@ -288,5 +297,5 @@ impl Cluster {
 
 /// Is the node still connected, and did its last heartbeat have this flag?
 fn announces(node: &Node, flag: StatusFlags) -> bool {
-    node.inbound.is_some() && node.process.pushed.has(flag)
+    node.inbound.is_some() && node.process.inbound_flags.has(flag)
 }

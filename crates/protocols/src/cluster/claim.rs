@@ -14,9 +14,9 @@ impl Cluster {
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.
     pub(super) fn has_majority_contact(&self, now: Now) -> bool {
-        let lately_us = self.settings.contact_us() / 4 * 3;
+        let pong_age_us_max = self.settings.contact_timeout_us() / 4 * 3;
         let answered = |key: NodeKey, node: &Node| {
-            key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < lately_us)
+            key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < pong_age_us_max)
         };
         let voters = self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count();
         voters >= self.nodes.quorum()
@@ -36,9 +36,9 @@ impl Cluster {
             self.nodes.assign(slot, Some(MYSELF));
         }
         // Take a new epoch, so that this claim wins against the former owner's.
-        self.bump();
+        self.ensure_highest_epoch();
         log::notice(&format!("Imported slots {slots} with their keys"));
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.announce_claim();
         self.finish_call();
     }
@@ -46,7 +46,7 @@ impl Cluster {
     /// Raises this master's configuration epoch above every epoch that it knows of, unless it is already the highest.
     pub fn renew_claim(&mut self, now: Now) {
         self.now = now;
-        if self.nodes.myself().is_voter() && self.bump() {
+        if self.nodes.myself().is_voter() && self.ensure_highest_epoch() {
             self.announce_claim();
         }
         self.finish_call();
@@ -75,7 +75,7 @@ impl Cluster {
         self.current_epoch = self.current_epoch.max(highest) + 2;
         self.nodes.myself_mut().config_epoch = self.current_epoch;
         log::notice(&format!("Reclaiming slots with configEpoch {}", self.current_epoch));
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.announce_claim();
         self.finish_call();
         true

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Cluster;
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::state::START_US;
+use super::state::STARTUP_WAIT_US;
 use super::wire::{Header, Kind, Status, StatusFlags};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
@@ -65,6 +65,7 @@ impl Cluster {
         self.confirmation.is_some() || self.arbitration.is_some()
     }
 
+    /// Is this master asking for confirmations now? It does not ask while it loads its files or yields.
     pub(super) fn wants_confirmation(&self) -> bool {
         self.confirmation.is_some() && !self.readiness.is_loading_files && !self.is_yielding()
     }
@@ -104,6 +105,7 @@ impl Cluster {
     /// Stops serving if a replica and a majority of the voters have closed their links. A proxy in front of this master
     /// may have died, which those nodes cannot distinguish from an exit of this process.
     pub(super) fn fence_if_abandoned(&mut self) {
+        // Without `cluster-fail-on-refused`, closed links do not count as an exit.
         if self.confirmation.is_some() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
             return;
         }
@@ -114,7 +116,7 @@ impl Cluster {
                 "A replica and a majority of masters closed their links; serving no keys until a majority is back",
             );
             self.confirmation = Some(Confirmation::default());
-            self.has_changed = true;
+            self.needs_state_update = true;
         }
     }
 
@@ -143,6 +145,7 @@ impl Cluster {
         if !header.status.has(StatusFlags::UNCONFIRMED) {
             return false;
         }
+        // An open vote is one that this node gave to a replica of the sender, in an election with no known result.
         let may_be_replaced = self.poll_open_vote(sender) || self.newer_owner(header).is_some();
         let Some(node) = self.nodes.get_mut(sender) else { return false };
         if may_be_replaced || node.is_suspect() {
@@ -157,14 +160,14 @@ impl Cluster {
         if !self.wants_confirmation() {
             return;
         }
-        let is_russet = status.run.is_some();
+        let is_russet = status.is_from_russet();
         if is_russet && !status.has(StatusFlags::CONFIRMED) {
             return;
         }
         let Some(waiting) = &mut self.confirmation else { return };
         let delay_us = if is_russet { 0 } else { UPDATE_US };
         waiting.confirmed_by.entry(sender).or_insert(self.now.mono.plus_us(delay_us));
-        self.has_changed = true;
+        self.needs_state_update = true;
     }
 
     /// Ends the wait for confirmation if this master may serve, or has no slots left.
@@ -206,6 +209,7 @@ impl Cluster {
         }
     }
 
+    /// Have all nodes confirmed the slots? After `STARTUP_WAIT_US`, a majority of the voters is enough.
     fn has_enough_confirmations(&self, waiting: &Confirmation) -> bool {
         let now = self.now.mono;
         let voters = self.nodes.iter().filter(|(key, node)| node.is_voter() && waiting.has_confirmed(*key, now));
@@ -214,7 +218,7 @@ impl Cluster {
         }
         // A slot migration changes the owner without votes, so give the nodes outside the majority some time to object.
         let is_unanimous = self.nodes.iter().all(|(key, _)| waiting.has_confirmed(key, now));
-        is_unanimous || now.since(self.started) >= START_US
+        is_unanimous || now.since(self.started) >= STARTUP_WAIT_US
     }
 
     /// Must this master still wait for a node that may have data that it has lost?
@@ -246,7 +250,7 @@ impl Cluster {
     /// How long this master waits for a replica's sync request. An empty master waits longer for a running Russet
     /// replica, whose data it would otherwise erase.
     fn replica_wait_us(&self, replica: &Node) -> u64 {
-        let is_live = replica.inbound.is_some() && replica.process.status.run.is_some() && can_take_over(replica);
-        if is_live && self.readiness.has_no_data { YIELD_US } else { START_US }
+        let is_live = replica.inbound.is_some() && replica.process.status.is_from_russet() && can_take_over(replica);
+        if is_live && self.readiness.has_no_data { YIELD_US } else { STARTUP_WAIT_US }
     }
 }

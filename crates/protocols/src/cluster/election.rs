@@ -1,4 +1,5 @@
-//! The candidate's side of an election: a replica replaces its master by the votes of a majority of the masters with slots.
+//! The candidate's side of an election: a replica replaces its master by the votes of a majority of the masters with
+//! slots.
 //!
 //! ```text
 //! Idle ── `candidacy` has a reason ──> Planned ── the delay has passed ──> Asked ── a majority votes ──> master
@@ -12,6 +13,10 @@
 //! ahead of it. Siblings that know of the failure report it in their headers, with their offsets. Once all have, the
 //! best-ranked replica need not wait. If several masters fail together, their replicas would split the votes of one
 //! epoch, so these elections are staggered.
+//!
+//! A failover is *early* if it replaces a master before the node timeout. The winner then *stands in* for that master,
+//! and returns the role later (`failback`). A graceful failover is *revocable* if the paused master may abort it, and
+//! have the other masters decide which of the two nodes keeps the slots (`arbitration`).
 
 use std::collections::BTreeSet;
 
@@ -118,7 +123,7 @@ impl Cluster {
         }
         let is_due = |node: &Node| {
             let status = node.process.status;
-            let is_russet = status.run.is_some();
+            let is_russet = status.is_from_russet();
             let has_witnessed = node.data_received >= *since && status.has(StatusFlags::MASTER_EXITED);
             is_russet && !has_witnessed && node.ping_sent.is_none()
         };
@@ -142,7 +147,7 @@ impl Cluster {
         };
         let rank = self.rank();
         let offset = self.my_offset();
-        let master = self.master_node().map(Node::shown_at).unwrap_or_default();
+        let master = self.master_node().map(Node::shown_with_address).unwrap_or_default();
         log::notice(&format!("Start of election planned: master {master} {why} (rank #{rank}, offset {offset})"));
         let siblings = self.siblings().map(|(key, _)| key).collect::<Vec<_>>();
         self.send_pongs(&siblings);
@@ -183,11 +188,12 @@ impl Cluster {
     /// The additional delay if several masters need a successor. Their elections run in the order of their IDs.
     fn stagger_us(&self, master: NodeKey) -> u64 {
         let Some(master) = self.nodes.get(master) else { return 0 };
+        // A yielding or excluded master is running, but asks to be replaced because it may lack data.
         let is_leaving = |node: &Node| {
             node.flags.has(NodeFlags::FAIL)
                 || self.exited_run(node).is_some()
-                || node.process.pushed.has(StatusFlags::YIELDING)
-                || node.process.pushed.has(StatusFlags::EXCLUDED)
+                || node.process.inbound_flags.has(StatusFlags::YIELDING)
+                || node.process.inbound_flags.has(StatusFlags::EXCLUDED)
         };
         let earlier = self.nodes.iter().filter(|(_, node)| node.is_voter() && is_leaving(node) && node.id < master.id);
         earlier.count() as u64 * STAGGER_US
@@ -220,7 +226,7 @@ impl Cluster {
         let until = self.now.mono.plus_us(patience_us);
         self.election.phase = Phase::Asked { epoch, until, votes: BTreeSet::new() };
         self.wake_at(until);
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
         self.broadcast_vote_request(master, reason);
     }
@@ -228,13 +234,16 @@ impl Cluster {
     /// Sends the request to all nodes, once its epoch is saved. The header tells them which rules apply to the vote.
     fn broadcast_vote_request(&mut self, master: NodeKey, reason: Reason) {
         let mut header = self.header();
+        // Under `sync-replication`, only a member of the in-sync set has all acknowledged writes, and gets votes.
         header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.in_sync.is_member == Some(true));
         header.status.flags = header.status.flags.or_if(StatusFlags::REVOCABLE, self.revocation_time().is_some());
         if matches!(reason, Reason::Manual | Reason::Yielded | Reason::Excluded) {
+            // This flag asks for a vote although the master has not failed.
             header.message_flags = header.message_flags.or(MessageFlags::FORCE_ACK);
         }
         let Some(master) = self.nodes.get(master) else { return };
         if reason == Reason::Exited {
+            // Each voter checks that it has seen this same process of the master exit.
             header.status.master_run = self.exited_run(master);
         }
         // Broadcast FAIL again only if the failure is recent: the master may have recovered without this node noticing.
@@ -242,10 +251,10 @@ impl Cluster {
         let failed = master.id;
         for key in self.linked_nodes() {
             // Send FAIL first, because Redis and Valkey deny their vote if the request arrives before it.
-            if has_just_failed && self.nodes.get(key).is_some_and(|node| node.process.status.run.is_none()) {
+            if has_just_failed && self.nodes.get(key).is_some_and(|node| !node.process.status.is_from_russet()) {
                 self.send_to(key, Body::Fail(failed));
             }
-            self.send_saved(key, header.clone(), Body::AuthRequest);
+            self.send_after_save(key, header.clone(), Body::AuthRequest);
         }
     }
 
@@ -275,7 +284,7 @@ impl Cluster {
 
     /// Replaces this replica's master, and records whether the role is to be returned by a failback.
     fn win_election(&mut self, epoch: u64) {
-        let former = self.master_node().map(Node::shown_at).unwrap_or_default();
+        let former = self.master_node().map(Node::shown_with_address).unwrap_or_default();
         log::notice(&format!("Failover election won: I'm the new master. Replacing {former}."));
         log::notice(&format!("configEpoch set to {epoch} after successful failover"));
         // The promotion resets the election and the master, so these are read first.
@@ -317,10 +326,11 @@ impl Cluster {
         let slots_of =
             |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
         let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();
+        // Add the slots that the master received by SETSLOT NODE, but has not announced on the bus.
         for slot in self.assigned_slots() {
             slots.insert(slot);
         }
-        let assignments = std::mem::take(&mut self.accepted);
+        let assignments = std::mem::take(&mut self.pending_assignments);
         let is_graceful = self.manual.has_caught_up(self.local.repl_offset);
         let revocation_time = self.revocation_time();
         self.become_master();
@@ -334,22 +344,24 @@ impl Cluster {
         for slot in slots.iter() {
             self.nodes.assign(slot, Some(MYSELF));
         }
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
         self.announce_claim();
+        // The sources of the remaining assigned slots may still release them to this node.
         self.await_releases(assignments);
     }
 
-    /// Turns this node into a master, without assigning slots to it.
+    /// Turns this node into a master, without assigning slots to it. `MIGRATE_TO` makes it eligible for a spare replica
+    /// of another master.
     pub(super) fn become_master(&mut self) {
         self.manual.predecessor = None;
         let myself = self.nodes.myself_mut();
         myself.flags = myself.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(NodeFlags::MIGRATE_TO);
         myself.master = None;
         self.election = Election::default();
-        self.accepted.clear();
+        self.pending_assignments.clear();
         self.in_sync.is_member = None;
         self.end_manual_failover();
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
     }
 
     /// Becomes a replica of this master, or switches to it from another master.
@@ -385,10 +397,10 @@ impl Cluster {
         // hears from its new master.
         self.has_inherited_slots = is_same_shard;
         if !self.has_inherited_slots {
-            self.close_slots();
+            self.clear_open_slots();
         }
         self.end_manual_failover();
         self.needs_broadcast = true;
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
     }
 }

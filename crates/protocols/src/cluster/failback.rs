@@ -88,7 +88,8 @@ impl Cluster {
     }
 
     /// Advances the failback; called periodically. `is_target_ready` is true if the target replicates this node and has
-    /// its access bits, and no migration or pause is in progress here.
+    /// its access bits, and no migration or pause is in progress here. Access bits are the hints by which eviction
+    /// knows the recently used keys.
     pub(crate) fn step_failback(&mut self, now: Now, is_enabled: bool, is_target_ready: bool) {
         self.now = now;
         self.failback.is_disabled = !is_enabled;
@@ -128,10 +129,11 @@ impl Cluster {
         Some(QuietPeriod { epoch, run, ends_at: self.now.mono.plus_us(duration_us) })
     }
 
-    /// After the quiet period, asks the former master to take over, or abandons a failback that would worsen the spread.
+    /// After the quiet period, asks the former master to take over, or abandons a failback that would worsen the
+    /// spread.
     fn try_failback(&mut self, target: NodeKey, period: QuietPeriod) {
         let Some(node) = self.nodes.get(target) else { return };
-        let shown = node.shown_at();
+        let shown = node.shown_with_address();
         if self.worsens_spread(node) {
             if self.now.mono.since(period.ends_at) >= SPREAD_WAIT_US {
                 log::notice(&format!(
@@ -147,7 +149,8 @@ impl Cluster {
         }
     }
 
-    /// Makes this node, which has just replaced `master` before the node timeout, its stand-in.
+    /// Makes this node, which has just replaced `master` before the node timeout, its stand-in. There is no failback if
+    /// that master has recently sent `KEEP`, or is in a crash loop.
     pub(super) fn stand_in_for(&mut self, master: NodeKey, departure: Departure) {
         let now = self.now.mono;
         debug_assert!(self.nodes.myself().is_master(), "only a master stands in");
@@ -175,6 +178,8 @@ impl Cluster {
         self.failback.former.is_some_and(|former| former.key == key)
     }
 
+    /// Handles `KEEP`. From the former master, it cancels the failback. From this replica's master, it is remembered,
+    /// so that a promotion within `KEEP_VALID_US` is permanent.
     pub(super) fn handle_keep(&mut self, sender: NodeKey) {
         if self.is_failback_target(sender) {
             self.cancel_failback();

@@ -27,7 +27,7 @@ impl Cluster {
     /// Detects unresponsive nodes.
     pub(super) fn failure_cron(&mut self) {
         let now = self.now.mono;
-        let timeout_us = self.settings.contact_us();
+        let timeout_us = self.settings.contact_timeout_us();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
             if node.flags.has(NodeFlags::HANDSHAKE) {
@@ -56,7 +56,7 @@ impl Cluster {
     fn suspect(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.flags = node.flags.or(NodeFlags::PFAIL);
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
         if self.nodes.myself().is_voter() {
             let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
             let mut masters: Vec<(NodeId, NodeKey)> = voters.map(|(key, node)| (node.id, key)).collect();
@@ -74,11 +74,12 @@ impl Cluster {
         if !is_process_gone || node.flags.has(NodeFlags::HANDSHAKE) {
             return;
         }
+        // `is_refusing` records the exit until the node answers again.
         if !node.is_refusing {
             node.is_refusing = true;
             log::notice(&format!(
                 "Node {} closed its links and refuses connections: its process has exited",
-                node.shown_at()
+                node.shown_with_address()
             ));
         }
         if node.is_suspect() || node.is_voter() {
@@ -154,11 +155,16 @@ impl Cluster {
             node.confirmed_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us() / 2);
         let is_outdated = self.nodes.myself().is_voter() && node.is_voter() && is_just_confirmed;
         if !node.flags.has(NodeFlags::FAIL.or(NodeFlags::HANDSHAKE)) && !is_outdated {
-            log::notice(&format!("FAIL message received from {} about {}", reporter.shown(), node.shown_at()));
+            log::notice(&format!(
+                "FAIL message received from {} about {}",
+                reporter.shown(),
+                node.shown_with_address()
+            ));
             self.mark_failed(key);
         }
     }
 
+    /// Sets a node's `fail` flag in place of `fail?`, and notifies the server.
     fn mark_failed(&mut self, key: NodeKey) {
         let now = self.now.mono;
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -166,7 +172,7 @@ impl Cluster {
         node.failed_at = now;
         let id = node.id;
         self.emit_event(Event::NodeFailed { id });
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// Clears a node's failure state, where allowed, after it has answered.
@@ -178,7 +184,8 @@ impl Cluster {
             node.is_refusing = false;
             return;
         }
-        let undo_us = if node.is_refusing { timeout_us.min(REFUSED_UNDO_US) } else { timeout_us };
+        let has_restarted = node.is_refusing;
+        let undo_us = if has_restarted { timeout_us.min(REFUSED_UNDO_US) } else { timeout_us };
         if node.flags.has(NodeFlags::FAIL) {
             let why = if !node.is_voter() {
                 let role = if node.is_replica() { "replica" } else { "master without slots" };
@@ -193,7 +200,7 @@ impl Cluster {
         }
         node.flags = node.flags.without(NodeFlags::PFAIL.or(NodeFlags::FAIL));
         node.is_refusing = false;
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 }
 

@@ -3,6 +3,9 @@
 //! Masters ping the masters with slots twice per node timeout, and the nodes of a shard ping each other as often:
 //! failovers and claims depend on that. Any other ping is skipped while the node is heard from, directly or through
 //! gossip. Gossip timestamps come from another machine's clock, so they replace at most `PINGS_SKIPPED_MAX` pings.
+//!
+//! A *light* packet is Valkey's short form without the sender's state. A header's *status* holds the fields that only
+//! Russet sends. Russet's additional messages travel as module messages, each kind with its own module ID.
 
 use std::sync::Arc;
 
@@ -162,7 +165,7 @@ impl Cluster {
         for key in self.linked_nodes() {
             let header = self.header();
             let body = self.heartbeat(Some(key), Kind::Pong);
-            self.send_saved(key, header, body);
+            self.send_after_save(key, header, body);
         }
     }
 
@@ -176,10 +179,10 @@ impl Cluster {
     /// Builds a pong without gossip for each inbound link of a known node. The ping responder thread sends them while
     /// the event loop is busy. Returns an empty list if the previous pongs are still valid.
     pub fn take_answers(&mut self) -> Vec<(LinkId, Arc<[u8]>)> {
-        if !self.has_new_answers {
+        if !self.has_stale_pongs {
             return Vec::new();
         }
-        self.has_new_answers = false;
+        self.has_stale_pongs = false;
         let mut header = self.header();
         // Clear `PAUSED`, which declares the header's offset final. Only the state machine may announce that, never a
         // cached pong.
@@ -199,7 +202,8 @@ impl Cluster {
         answers
     }
 
-    /// The extensions by which this node describes itself beyond the header.
+    /// The extensions by which this node describes itself beyond the header. `dialect` is the set of extensions that
+    /// the receiver understands; `Plain` means none.
     fn extensions(&self, dialect: Dialect) -> Vec<Extension> {
         let myself = self.nodes.myself();
         let mut extensions = Vec::new();
@@ -220,6 +224,7 @@ impl Cluster {
             && self.settings.shares_internal_secret
             && let Some(secret) = self.secret
         {
+            // Redis 8 reads this extension type as the internal secret. Valkey uses it for the client IPv4 address.
             extensions.push(Extension::Ambiguous(secret.as_bytes().to_vec()));
         }
         if dialect == Dialect::Valkey {
@@ -272,6 +277,7 @@ impl Cluster {
     /// Handles a message that arrived on this link.
     pub(super) fn handle_packet(&mut self, link: u64, packet: Packet) {
         self.received.count(packet.body.kind());
+        // Tests can have all packets of one kind dropped.
         if self.dropped_kind == Some(packet.body.kind()) {
             if self.closes_on_drop {
                 self.close_link(link);
@@ -291,7 +297,7 @@ impl Cluster {
         let sender = self.known_peer(&header.sender);
         if let Some(sender) = sender {
             let is_inbound = self.links.get(link).is_some_and(|link| link.is_inbound);
-            if is_inbound && self.detect_duplicate(sender, &header) {
+            if is_inbound && self.detect_duplicate_process(sender, &header) {
                 self.close_link(link);
                 return;
             }
@@ -308,6 +314,7 @@ impl Cluster {
             }
             (Body::AuthRequest, Some(sender)) => self.handle_auth_request(sender, &header),
             (Body::AuthAck, Some(sender)) => self.handle_auth_ack(sender, &header),
+            // With epoch 0, an UPDATE about this node offers slots that the sender has assigned to this shard.
             (Body::Update { node, config_epoch: 0, slots }, Some(sender)) if node == self.nodes.myself().id => {
                 self.claim_released(sender, &header, &slots);
             }
@@ -340,6 +347,7 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(sender) else { return };
         node.data_received = now;
         node.repl_offset = header.repl_offset;
+        // `TOLD` is the mask of the flags, other than its role, that a node reports about itself.
         let mut advertised = header.flags.of(NodeFlags::TOLD.without(NodeFlags::EXTENSIONS));
         // Redis 7.0 advertises support for extensions only in packets that contain some.
         if header.message_flags.has(MessageFlags::EXTENSIONS) || node.flags.has(NodeFlags::EXTENSIONS) {
@@ -349,6 +357,7 @@ impl Cluster {
         if header.message_flags.has(MessageFlags::PAUSED) {
             self.note_paused_master(sender, header);
         }
+        // After a graceful failover, the former master concedes by becoming this node's replica.
         self.note_concession(sender, header);
     }
 
@@ -395,7 +404,7 @@ impl Cluster {
             self.update_claim(sender, header);
         }
         self.note_election_result(sender, header);
-        self.resolve_collision(sender, header);
+        self.resolve_epoch_collision(sender, header);
         if gossip.iter().all(|entry| entry.id.is_valid()) {
             for entry in gossip {
                 self.handle_gossip(sender, entry);
@@ -469,11 +478,11 @@ impl Cluster {
     fn complete_handshake(&mut self, key: NodeKey, header: &Header) {
         self.nodes.rename(key, header.sender);
         let Some(node) = self.nodes.get_mut(key) else { return };
-        let role = if header.master.is_some() { NodeFlags::REPLICA } else { NodeFlags::MASTER };
+        let role = if header.is_from_master() { NodeFlags::MASTER } else { NodeFlags::REPLICA };
         node.flags = node.flags.without(NodeFlags::HANDSHAKE.or(NodeFlags::MEET)).or(role);
         log::verbose(&format!("Handshake with node {} completed.", header.sender));
         self.note_sender(key, header);
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// Closes a link to `target` on which another node has answered. If it was opened by IP address, and not by
@@ -481,6 +490,7 @@ impl Cluster {
     fn handle_id_mismatch(&mut self, target: NodeKey, is_by_name: bool) {
         let Some(node) = self.nodes.get_mut(target) else { return };
         log::notice(&format!("Node ID mismatch: a different node replied at the address of node {}", node.shown()));
+        // This counts as a failed connection attempt.
         node.misses += 1;
         // The node counts as silent until it is found at another address.
         node.ping_sent.get_or_insert(self.now);
@@ -491,7 +501,7 @@ impl Cluster {
             node.address = Address { ip: String::new(), ..ports };
         }
         self.reconnect(target);
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// Records that a node has answered on this node's outbound link.
@@ -502,6 +512,7 @@ impl Cluster {
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.pong_received = Some(now);
+        // Reset the counts of refused and of failed connection attempts.
         node.refusals = 0;
         node.misses = 0;
         if node.has_moved {
@@ -525,7 +536,7 @@ impl Cluster {
         }
         myself.address.ip = local_ip.to_owned();
         log::warning(&format!("IP address for this node updated to {local_ip}"));
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// Starts a handshake with the node at this address, unless one is in progress.
@@ -555,7 +566,7 @@ impl Cluster {
             self.close_links_of(&node);
             self.migrating.retain(|_, to| *to != key);
             self.importing.retain(|_, from| *from != key);
-            self.touch(if node.flags.has(NodeFlags::HANDSHAKE) { SaveNeed::None } else { SaveNeed::Lazy });
+            self.mark_changed(if node.flags.has(NodeFlags::HANDSHAKE) { SaveNeed::None } else { SaveNeed::Lazy });
         }
     }
 
@@ -578,11 +589,12 @@ impl Cluster {
         node.flags = node.flags.without(NodeFlags::NOADDR);
         let shown = format!("{}:{}", node.address.ip, node.address.port);
         log::warning(&format!("Address updated for node {}, now {shown}", node.shown()));
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
         has_moved
     }
 
-    /// Handles a gossip entry about a third node.
+    /// Handles a gossip entry about a third node. The entry may add the node, report its failure or recovery, or supply
+    /// its new address.
     fn handle_gossip(&mut self, reporter: NodeKey, entry: &GossipEntry) {
         let Some(key) = self.nodes.find(&entry.id) else {
             self.add_by_gossip(entry);
@@ -625,6 +637,7 @@ impl Cluster {
         self.open_link_to(key).is_none() && !has_just_announced && entry.pong_received > heard
     }
 
+    /// Adds the unknown node that a gossip entry describes, without a handshake. Its shard ID is a placeholder.
     fn add_by_gossip(&mut self, entry: &GossipEntry) {
         let is_unwanted = entry.flags.has(NodeFlags::NOADDR.or(NodeFlags::HANDSHAKE)) || entry.bus_port == 0;
         if is_unwanted || !is_valid_host(&entry.ip) || self.is_banned(&entry.id) || self.nodes.len() >= NODES_MAX {
@@ -636,7 +649,7 @@ impl Cluster {
         node.address = self.address_of(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port);
         self.nodes.add(node);
         self.wake_at(self.now.mono);
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     fn is_banned(&self, id: &NodeId) -> bool {
@@ -668,6 +681,7 @@ impl Cluster {
                 Extension::HumanName(name) if check_human_nodename(name.as_bytes()).is_ok() => human_name = name,
                 Extension::Forgotten(id, seconds) => self.handle_forgotten_node(sender, id, seconds),
                 Extension::ShardId(id) if id.is_valid() => shard_id = Some(id),
+                // One extension type means the client IPv4 address in Valkey, and the internal secret in Redis 8.
                 Extension::Ambiguous(data) if speaks_valkey => {
                     let end = memchr::memchr(0, &data).unwrap_or(data.len());
                     client.ipv4 = String::from_utf8_lossy(&data[..end]).into_owned();
@@ -704,7 +718,7 @@ impl Cluster {
         if self.nodes.myself().master == Some(sender) {
             self.nodes.myself_mut().shard_id = shard_id;
         }
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// Handles the internal secret that a Redis 8 node announces. All nodes converge on the smallest secret that any of
@@ -747,6 +761,7 @@ impl Cluster {
 fn push_client_address(client: &ClientAddress, extensions: &mut Vec<Extension>) {
     if !client.ipv4.is_empty() {
         let nul_terminated = [client.ipv4.as_bytes(), &[0]].concat();
+        // Valkey reads this extension type as the client IPv4 address. Redis 8 uses it for the internal secret.
         extensions.push(Extension::Ambiguous(nul_terminated));
     }
     if !client.ipv6.is_empty() {

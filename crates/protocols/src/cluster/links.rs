@@ -220,7 +220,8 @@ impl Cluster {
     /// Handles a link that has closed or failed to open.
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
-        if end == LinkEnd::Full {
+        let has_exceeded_send_buffer = end == LinkEnd::Full;
+        if has_exceeded_send_buffer {
             self.links_over_limit += 1;
         }
         let Some(link) = self.forget_link(link.number) else { return };
@@ -233,6 +234,7 @@ impl Cluster {
             {
                 node.process.eof_at = Some(now.mono);
             }
+            // A master stops serving if enough nodes have disconnected to replace it.
             self.fence_if_abandoned();
         }
         if link.is_inbound {
@@ -254,6 +256,7 @@ impl Cluster {
             }
             return;
         }
+        // `refusals` counts consecutive refused connections, and `misses` all attempts that failed to connect.
         node.refusals = if end == LinkEnd::Refused { node.refusals + 1 } else { 0 };
         if !link.is_open {
             node.misses += 1;
@@ -277,8 +280,8 @@ impl Cluster {
         self.finish_call();
     }
 
-    /// Connects to each node that has no link and is due for a retry. A node that is unreachable at its last address is also
-    /// tried by its hostname. The two attempts are independent, so a slow resolver never delays a working address.
+    /// Connects to each node that has no link and is due for a retry. A node that is unreachable at its last address is
+    /// also tried by its hostname. The two attempts are independent, so a slow resolver never delays a working address.
     pub(super) fn open_links(&mut self) {
         for key in self.nodes.other_keys() {
             self.connect_by_address(key);
@@ -286,6 +289,7 @@ impl Cluster {
         }
     }
 
+    /// Opens a link to the node's last IP address, if it has no outbound link and its retry delay has passed.
     fn connect_by_address(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get_mut(key).filter(|node| node.link.is_none() && node.has_address()) else {
             return;
@@ -302,6 +306,7 @@ impl Cluster {
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
     }
 
+    /// Opens a link to the node's hostname if its IP address is unknown, has failed, or is slow to connect.
     fn connect_by_name(&mut self, key: NodeKey) {
         let now = self.now;
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -462,6 +467,7 @@ impl Cluster {
         }
         let is_paused = self.manual.has_sent_offset() && self.local.is_paused;
         let mut status = self.own_status();
+        // A master that has paused for a graceful failover announces whether it may still abort that failover.
         status.flags = status.flags.or_if(StatusFlags::REVOCABLE, self.manual.dispute().is_some());
         let paused = if is_paused { MessageFlags::PAUSED } else { MessageFlags::default() };
         Header {
@@ -496,7 +502,7 @@ impl Cluster {
 
     /// Sends a module message without a payload to a Russet node. Returns false if the node cannot receive it.
     pub(super) fn send_signal(&mut self, key: NodeKey, id: [u8; 8]) -> bool {
-        let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.run.is_some());
+        let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.is_from_russet());
         if !is_russet {
             return false;
         }
@@ -506,16 +512,18 @@ impl Cluster {
     }
 
     /// Like `send_to`, but holds the message until the current nodes.conf is on disk.
-    pub(super) fn send_saved(&mut self, key: NodeKey, header: Header, body: Body) {
-        self.save_first();
+    pub(super) fn send_after_save(&mut self, key: NodeKey, header: Header, body: Body) {
+        self.queue_pending_save();
         if let Some(number) = self.open_link_to(key) {
-            self.send_packet(number, Packet { header: Some(Box::new(header)), body }, true);
+            let after_save = true;
+            self.send_packet(number, Packet { header: Some(Box::new(header)), body }, after_save);
         }
     }
 
     /// Like `send_on`, but sends `header` instead of this node's current header.
     pub(super) fn send_with(&mut self, number: u64, header: Header, body: Body) {
-        self.send_packet(number, Packet { header: Some(Box::new(header)), body }, false);
+        let after_save = false;
+        self.send_packet(number, Packet { header: Some(Box::new(header)), body }, after_save);
     }
 
     /// Adapts a packet's header to its receiver, and queues the packet. With `after_save`, it waits for nodes.conf.
@@ -523,7 +531,7 @@ impl Cluster {
         if let (Some(header), Body::Heartbeat { .. }) = (&mut packet.header, &packet.body)
             && let Some(receiver) = self.links.get(number).and_then(|link| link.node)
         {
-            self.address_status(&mut header.status, receiver);
+            self.add_receiver_status(&mut header.status, receiver);
         }
         // Only the replica of a revocable failover may take the offset as final, and start an election.
         if let Some(dispute) = self.manual.dispute()
@@ -536,6 +544,7 @@ impl Cluster {
         self.send_bytes(number, packet.emit(), after_save);
     }
 
+    /// Queues an encoded packet. With `after_save`, it is held until nodes.conf is on disk.
     fn send_bytes(&mut self, number: u64, bytes: Vec<u8>, after_save: bool) {
         if let Some(link) = self.links.by_number.get_mut(&number) {
             link.unsent += bytes.len();
@@ -567,6 +576,7 @@ impl Cluster {
             body: Body::Publish { is_sharded, channel: channel.to_vec(), message: message.to_vec() },
         };
         let full = packet.emit();
+        // A light packet omits the sender's state, which saves about 2 KB. Only some nodes accept it.
         packet.header = None;
         let light = packet.emit();
         for key in self.linked_nodes() {
@@ -585,7 +595,8 @@ impl Cluster {
                 link.has_published = true;
                 let bytes = if reads_light && is_identified { light.clone() } else { full.clone() };
                 self.sent.count(packet.body.kind());
-                self.send_bytes(number, bytes, false);
+                let after_save = false;
+                self.send_bytes(number, bytes, after_save);
             }
         }
     }

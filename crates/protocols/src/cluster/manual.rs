@@ -151,6 +151,7 @@ impl ManualFailover {
 }
 
 impl Cluster {
+    /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(crate) fn predecessor(&self) -> Option<NodeId> {
         self.manual.predecessor
     }
@@ -187,7 +188,8 @@ impl Cluster {
             let is_leaving = self.master_node().is_some_and(|node| node.process.status.has(StatusFlags::SHUTTING_DOWN));
             let why = if is_leaving { "is shutting down" } else { "returns its role to this node" };
             log::notice(&format!("The master {why}; starting a graceful failover."));
-            self.begin_manual_failover(master, false);
+            let is_forced = false;
+            self.begin_manual_failover(master, is_forced);
             if let Some(replica) = &mut self.manual.as_replica {
                 replica.is_requested = true;
             }
@@ -214,7 +216,7 @@ impl Cluster {
             self.abort_pause();
             return;
         }
-        log::warning(&format!("Manual failover requested by replica {}.", node.shown_at()));
+        log::warning(&format!("Manual failover requested by replica {}.", node.shown_with_address()));
         let pause_end = self.now.mono.plus_us(timeout_us.saturating_mul(2));
         let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
         let until = if is_revocable { self.now.mono.plus_us(self.revocation_delay_us()) } else { pause_end };
@@ -226,6 +228,7 @@ impl Cluster {
     /// How long a master waits for the claim of a revocable failover. The last quarter of its pause is left for the
     /// arbitration.
     fn revocation_delay_us(&self) -> u64 {
+        // The pause lasts two timeouts, so this is one and a half, in microseconds.
         self.settings.manual_failover_timeout_ms.saturating_mul(1500)
     }
 

@@ -166,8 +166,10 @@ enum SaveNeed {
     None,
     /// Write at most once per cron run. Used for changes to other nodes' slots, which are frequent during resharding
     /// and which gossip would restore after a crash.
-    Gathered,
+    Batched,
+    /// Write by the end of the current call, without requiring an fsync.
     Lazy,
+    /// Write by the end of the current call, and fsync.
     Synced,
 }
 
@@ -244,10 +246,10 @@ pub struct Cluster {
     /// Whether this replica's migrating and importing slots date from before its restart or its change of master.
     has_inherited_slots: bool,
     /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
-    accepted: BTreeMap<Slot, open_slots::Assignment>,
+    pending_assignments: BTreeMap<Slot, open_slots::Assignment>,
     /// On a replica: the master's replication offset when the shard lost each slot. Assignments earlier in the stream
     /// are outdated.
-    lost_at: BTreeMap<Slot, u64>,
+    slot_loss_offsets: BTreeMap<Slot, u64>,
     /// Migrating slots whose target may have copies of keys that are still here.
     in_doubt: SlotSet,
     /// Nodes removed by CLUSTER FORGET, each with the time until which gossip must not add it again.
@@ -270,7 +272,7 @@ pub struct Cluster {
     outputs: VecDeque<Output>,
     save_need: SaveNeed,
     /// Must `finish_call` recompute the derived state?
-    has_changed: bool,
+    needs_state_update: bool,
     /// Whether this node's role or description has changed, and must be broadcast before the next regular ping.
     needs_broadcast: bool,
     /// Was this node a replica without data at the last cron?
@@ -288,7 +290,7 @@ pub struct Cluster {
     /// An extra wake-up time before the next cron run.
     alarm: Option<MonoTime>,
     /// Whether the cached pongs that `take_answers` returned may be out of date.
-    has_new_answers: bool,
+    has_stale_pongs: bool,
 }
 
 impl Cluster {
@@ -333,6 +335,7 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// The initial state for these known nodes, with a new random ID for this process.
     fn with_nodes(settings: Settings, now: Now, mut rng: Rng, nodes: Nodes) -> Cluster {
         let mut cluster = Cluster {
             local: LocalState::default(),
@@ -344,8 +347,8 @@ impl Cluster {
             arbitration: None,
             candidacy: candidacy::Candidacy::default(),
             in_sync: InSyncFacts::default(),
-            accepted: BTreeMap::new(),
-            lost_at: BTreeMap::new(),
+            pending_assignments: BTreeMap::new(),
+            slot_loss_offsets: BTreeMap::new(),
             in_doubt: SlotSet::default(),
             settings,
             now,
@@ -372,7 +375,7 @@ impl Cluster {
             closes_on_drop: false,
             outputs: VecDeque::new(),
             save_need: SaveNeed::None,
-            has_changed: true,
+            needs_state_update: true,
             needs_broadcast: false,
             was_loading: false,
             reported_role: Role::Master,
@@ -383,7 +386,7 @@ impl Cluster {
             next_gathered_save: now.mono,
             next_random_ping: now.mono,
             alarm: None,
-            has_new_answers: false,
+            has_stale_pongs: false,
         };
         cluster.describe_myself();
         cluster
@@ -396,7 +399,7 @@ impl Cluster {
             self.settings = settings;
             self.describe_myself();
             self.needs_broadcast = true;
-            self.touch(SaveNeed::Lazy);
+            self.mark_changed(SaveNeed::Lazy);
         }
         self.finish_call();
     }
@@ -428,7 +431,7 @@ impl Cluster {
         self.open_links();
         if now.mono >= self.next_cron {
             self.next_cron = now.mono.plus_us(CRON_US);
-            self.has_new_answers = true;
+            self.has_stale_pongs = true;
             let is_loading = self.is_loading(MYSELF);
             if is_loading != self.was_loading {
                 self.was_loading = is_loading;
@@ -439,10 +442,10 @@ impl Cluster {
             self.confirmation_cron();
             self.election_cron();
             self.close_abandoned_links();
-            self.migration_cron();
+            self.replica_migration_cron();
             // The state can change by the mere passage of time.
             if !self.state.is_ok || self.has_lost_majority() {
-                self.has_changed = true;
+                self.needs_state_update = true;
             }
         }
         self.manual_step();
@@ -462,13 +465,14 @@ impl Cluster {
     }
 
     /// Marks nodes or slots as changed: schedules a write of nodes.conf and a recomputation of the derived state.
-    fn touch(&mut self, need: SaveNeed) {
+    fn mark_changed(&mut self, need: SaveNeed) {
         self.save_later(need);
-        self.has_changed = true;
+        self.needs_state_update = true;
     }
 
-    /// Queues any pending write of nodes.conf ahead of the next packet.
-    fn save_first(&mut self) {
+    /// Queues any pending write of nodes.conf ahead of the next packet. If this node's claim has grown,
+    /// `Event::ClaimChanged` holds back all packets until the file is written.
+    fn queue_pending_save(&mut self) {
         if self.save_need != SaveNeed::None {
             let text = self.nodes_conf();
             self.outputs.push_back(Output::Save { text, sync: self.save_need == SaveNeed::Synced });
@@ -486,20 +490,21 @@ impl Cluster {
         self.outputs.push_back(Output::Event(event));
     }
 
-    /// Runs at the end of each call: recomputes the derived state and emits events for the server.
+    /// Runs at the end of each call: recomputes the derived state and emits events for the server. It also queues a due
+    /// write of nodes.conf, and broadcasts any change of this node's role or status.
     fn finish_call(&mut self) {
-        if self.has_changed {
-            self.has_changed = false;
+        if self.needs_state_update {
+            self.needs_state_update = false;
             self.follow_open_slots();
             self.update_confirmation();
             self.update_state();
             self.emit_lost_slots();
             self.emit_role_change();
             self.update_served();
-            self.has_new_answers = true;
+            self.has_stale_pongs = true;
         }
-        if self.save_need > SaveNeed::Gathered || self.now.mono >= self.next_gathered_save {
-            self.save_first();
+        if self.save_need > SaveNeed::Batched || self.now.mono >= self.next_gathered_save {
+            self.queue_pending_save();
         }
         assert!(self.last_vote_epoch <= self.current_epoch, "no vote in a future epoch");
         let flags = self.own_status().flags;
@@ -526,7 +531,7 @@ impl Cluster {
         let lost = self.reported_slots.without(&slots);
         self.reported_slots = slots;
         if let Some(offset) = self.master_node().map(|master| master.repl_offset) {
-            self.lost_at.extend(lost.iter().map(|slot| (slot, offset)));
+            self.slot_loss_offsets.extend(lost.iter().map(|slot| (slot, offset)));
         }
         let (taken, free): (Vec<Slot>, Vec<Slot>) = lost.iter().partition(|slot| self.nodes.owner(*slot).is_some());
         if !taken.is_empty() {
@@ -539,7 +544,8 @@ impl Cluster {
         }
     }
 
-    /// Reports a promotion, another master, or a new address of the master. A master without an address is not reported.
+    /// Reports a promotion, another master, or a new address of the master. A master without an address is not
+    /// reported.
     fn emit_role_change(&mut self) {
         let myself = self.nodes.myself();
         let role = if myself.is_master() {
@@ -564,6 +570,7 @@ impl Cluster {
         });
     }
 
+    /// Recomputes the slot sets behind `serves` and `serves_reads`. Both are empty while the cluster is down.
     fn update_served(&mut self) {
         self.served = SlotSet::default();
         self.served_reads = SlotSet::default();

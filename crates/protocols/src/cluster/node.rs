@@ -335,7 +335,8 @@ impl Node {
         self.unclaimed.as_ref().is_none_or(|unclaimed| !unclaimed.has(slot))
     }
 
-    /// Records which slots the node claims, unless a claim with a newer epoch is known.
+    /// Records which slots the node claims, unless a claim with a newer epoch is known. Only the difference is stored:
+    /// the slots that it owns but omits, in `unclaimed`.
     pub(super) fn note_claim(&mut self, epoch: u64, slots: &SlotSet) {
         if epoch >= self.config_epoch {
             self.unclaimed = (self.slots != *slots).then(|| Box::new(self.slots.without(slots)));
@@ -381,10 +382,11 @@ impl Node {
     }
 
     /// Like `shown`, with its address.
-    pub(super) fn shown_at(&self) -> String {
+    pub(super) fn shown_with_address(&self) -> String {
         format!("{} at {}", self.shown(), self.shown_address())
     }
 
+    /// The node's `ip:port` for logs. The TLS port is used if it has no plain port.
     pub(super) fn shown_address(&self) -> String {
         let Address { ip, port, tls_port, .. } = &self.address;
         format!("{ip}:{}", if *port == 0 { tls_port } else { port })
@@ -552,15 +554,21 @@ impl Nodes {
 
     /// The cluster size: the number of voting masters.
     pub fn size(&self) -> usize {
+        self.voter_count()
+    }
+
+    /// The number of masters with slots.
+    pub(super) fn voter_count(&self) -> usize {
         self.by_key.values().filter(|node| node.is_voter()).count()
     }
 
     /// The number of voting masters that form a majority.
     pub fn quorum(&self) -> usize {
-        self.size() / 2 + 1
+        self.voter_count() / 2 + 1
     }
 
-    /// Panics if the table of slot owners disagrees with the nodes' slot sets, or a node ID maps to the wrong `NodeKey`.
+    /// Panics if the table of slot owners disagrees with the nodes' slot sets, or a node ID maps to the wrong
+    /// `NodeKey`.
     pub fn check_invariants(&self) {
         let mut claimed = 0;
         for (key, node) in self.iter().filter(|(_, node)| node.slot_count > 0) {

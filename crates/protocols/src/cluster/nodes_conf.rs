@@ -109,7 +109,7 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
     let dispute = rival.map(|rival| Dispute { party, rival });
     let mut file = File { nodes, migrating, importing, current_epoch, last_vote_epoch, dispute };
     for line in &lines {
-        relate(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
+        set_master_and_slots(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
     let File { nodes, migrating, importing, .. } = &mut file;
     migrating.retain(|slot, _| nodes.is_in_own_shard(*slot));
@@ -140,6 +140,7 @@ fn parse_or_zero<T: std::str::FromStr + TryFrom<i64> + Default>(text: &str) -> T
     text.parse().unwrap_or_else(|_| T::try_from(parse_leading_integer(text)).unwrap_or_default())
 }
 
+/// Parses the columns of a node's line, ignoring the ping time and the link state. `number` is the line number.
 fn parse_line<'a>(words: &[&'a str], number: usize) -> Result<Line<'a>, &'static str> {
     let [id, address, flags, master, _, pong, epoch, _, slots @ ..] = words else { return Err("too few columns") };
     let mut all = NodeFlags::default();
@@ -164,6 +165,8 @@ fn parse_line<'a>(words: &[&'a str], number: usize) -> Result<Line<'a>, &'static
     })
 }
 
+/// Builds a node from a line's flags, epoch and address. `set_master_and_slots` sets its master and slots once all
+/// nodes exist.
 fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static str> {
     let flags = if line.flags.has(NodeFlags::REPLICA) {
         line.flags.without(NodeFlags::MASTER)
@@ -207,7 +210,7 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
 }
 
 /// Sets the master of the node that `line` describes, and assigns the line's slots to that node.
-fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
+fn set_master_and_slots(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
     let Some(key) = file.nodes.find(&line.id) else { return Ok(()) };
     let is_replica = file.nodes.get(key).is_some_and(Node::is_replica);
     if is_replica && let Some(master) = line.master.and_then(|master| file.nodes.find(&master)) {
@@ -219,6 +222,7 @@ fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
             node.shard_id = shard_id.unwrap_or(node.shard_id);
         }
         if let Some(master) = file.nodes.get_mut(master) {
+            // A master that has had a replica is eligible for replica migration.
             master.flags = master.flags.or(NodeFlags::MIGRATE_TO);
         }
     }
@@ -341,9 +345,9 @@ impl Cluster {
         let flags = if names.is_empty() { "noflags".to_owned() } else { names.join(",") };
         let master = node.master.and_then(|master| self.nodes.get(master));
         let master_id = master.map_or_else(|| "-".to_owned(), |master| master.id.to_string());
-        let ms = |time: Option<Now>| time.map_or(0, |time| time.unix().0);
-        let ping = ms(node.ping_sent);
-        let pong = ms(node.pong_received);
+        let unix_ms = |time: Option<Now>| time.map_or(0, |time| time.unix().0);
+        let ping = unix_ms(node.ping_sent);
+        let pong = unix_ms(node.pong_received);
         let epoch = master.unwrap_or(node).config_epoch;
         let is_linked = key == MYSELF || self.open_link_to(key).is_some();
         let link = if is_linked { "connected" } else { "disconnected" };

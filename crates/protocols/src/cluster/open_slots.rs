@@ -2,6 +2,9 @@
 //!
 //! A master sends these states to its replicas in the replication stream. A replica redirects readers as its master
 //! does, and continues the migration if it is promoted.
+//!
+//! A slot in either state is *open*. A source *releases* a slot by assigning it to the target with SETSLOT NODE. Under
+//! `sync-replication`, the *in-sync set* lists the nodes of a shard that have every acknowledged write.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +38,7 @@ impl Cluster {
         [notes(&self.migrating, "MIGRATING"), notes(&self.importing, "IMPORTING")].concat()
     }
 
+    /// The shard ID of the slot's owner. None if the slot is unassigned.
     pub fn owning_shard(&self, slot: Slot) -> Option<NodeId> {
         Some(self.nodes.get(self.nodes.owner(slot)?)?.shard_id)
     }
@@ -51,8 +55,8 @@ impl Cluster {
             // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
             // first, this replica claims the slot.
             // An assignment that precedes the loss of the slot in the stream is already outdated.
-            let is_outbid = self.lost_at.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
-            self.accepted.insert(slot, Assignment { source, is_outbid });
+            let is_outbid = self.slot_loss_offsets.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
+            self.pending_assignments.insert(slot, Assignment { source, is_outbid });
             return;
         }
         if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
@@ -60,11 +64,11 @@ impl Cluster {
             // before then, it must still redirect clients to the moved keys.
             return;
         }
-        self.note(slot, action);
+        self.set_migration_state(slot, action);
         if action == SlotAction::Node(master) {
             self.nodes.assign(slot, Some(master));
         }
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
         self.finish_call();
     }
 
@@ -74,10 +78,11 @@ impl Cluster {
     pub fn note_master_link_up(&mut self, is_member: bool) {
         let may_be_outdated = self.has_inherited_slots && !is_member;
         self.has_inherited_slots = false;
-        let has_slot_states = !self.migrating.is_empty() || !self.importing.is_empty() || !self.accepted.is_empty();
+        let has_slot_states =
+            !self.migrating.is_empty() || !self.importing.is_empty() || !self.pending_assignments.is_empty();
         if may_be_outdated && has_slot_states {
-            self.close_slots();
-            self.touch(SaveNeed::Lazy);
+            self.clear_open_slots();
+            self.mark_changed(SaveNeed::Lazy);
             self.finish_call();
         }
     }
@@ -85,13 +90,13 @@ impl Cluster {
     /// Discards the recorded slot assignments after a full sync, because the part of the replication stream that this
     /// replica has skipped may have revoked them.
     pub fn note_full_sync(&mut self) {
-        self.accepted.clear();
-        self.lost_at.clear();
+        self.pending_assignments.clear();
+        self.slot_loss_offsets.clear();
     }
 
     /// The assigned slots that this replica claims if it is promoted now.
     pub(super) fn assigned_slots(&self) -> impl Iterator<Item = Slot> {
-        self.accepted.iter().filter_map(|(&slot, assignment)| {
+        self.pending_assignments.iter().filter_map(|(&slot, assignment)| {
             // Skip a slot that a third shard owns: that claim is newer than the assignment, which a lagging replica may
             // have replayed late.
             let is_at_source = self.owning_shard(slot).is_none_or(|shard| shard == assignment.source);
@@ -104,7 +109,7 @@ impl Cluster {
     pub(super) fn await_releases(&mut self, mut assignments: BTreeMap<Slot, Assignment>) {
         assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
         if !assignments.is_empty() && !self.has_in_sync_set() {
-            self.accepted = assignments;
+            self.pending_assignments = assignments;
             for key in self.linked_nodes() {
                 self.send_heartbeat(key, Kind::Ping);
             }
@@ -113,7 +118,7 @@ impl Cluster {
 
     /// Must this master keep its keys in a slot of another master, which may have released the slot to this shard?
     pub(crate) fn awaits_release(&self, slot: Slot) -> bool {
-        self.accepted.contains_key(&slot)
+        self.pending_assignments.contains_key(&slot)
     }
 
     /// Marks the assignments that lose to this claim by another master. That can happen because the assignee takes a
@@ -127,7 +132,7 @@ impl Cluster {
         if !outbids_master {
             return;
         }
-        for (slot, assignment) in &mut self.accepted {
+        for (slot, assignment) in &mut self.pending_assignments {
             if slots.has(*slot) && !self.importing.contains_key(slot) {
                 assignment.is_outbid = true;
             }
@@ -138,9 +143,9 @@ impl Cluster {
     fn drop_lost_assignments(&mut self, sender: NodeKey, claimed: &SlotSet) {
         // The former master of this shard may still claim the slot, but never becomes its owner.
         let is_lost = |slot: &Slot| claimed.has(*slot) && self.nodes.owner(*slot) == Some(sender);
-        let lost: SlotSet = self.accepted.keys().copied().filter(is_lost).collect();
+        let lost: SlotSet = self.pending_assignments.keys().copied().filter(is_lost).collect();
         if !lost.is_empty() {
-            self.accepted.retain(|slot, _| !lost.has(*slot));
+            self.pending_assignments.retain(|slot, _| !lost.has(*slot));
             self.emit_event(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
         }
     }
@@ -155,6 +160,7 @@ impl Cluster {
         }
     }
 
+    /// Applies `doubt` to every migrating slot, which makes its remaining keys read-only.
     pub fn doubt_migrating_slots(&mut self) {
         for slot in self.migrating.keys().copied().collect::<Vec<_>>() {
             self.doubt(slot);
@@ -166,16 +172,17 @@ impl Cluster {
         self.in_doubt.has(slot)
     }
 
-    pub(super) fn close_slots(&mut self) {
+    /// Clears all migrating and importing states, and the pending assignments.
+    pub(super) fn clear_open_slots(&mut self) {
         self.migrating.clear();
         self.importing.clear();
-        self.accepted.clear();
+        self.pending_assignments.clear();
     }
 
     /// Sets or clears a slot's migrating or importing state.
-    pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
+    pub(super) fn set_migration_state(&mut self, slot: Slot, action: SlotAction) {
         // A pending assignment has ended the import, although the slot has kept its importing state so far.
-        let assignment = self.accepted.remove(&slot);
+        let assignment = self.pending_assignments.remove(&slot);
         if assignment.is_some() {
             self.importing.remove(&slot);
         }
@@ -200,7 +207,7 @@ impl Cluster {
     pub(super) fn follow_open_slots(&mut self) {
         let own = self.nodes.my_master();
         let has_arrived = |slot: Slot| own.is_some() && self.nodes.owner(slot) == own;
-        self.accepted.retain(|slot, _| !has_arrived(*slot));
+        self.pending_assignments.retain(|slot, _| !has_arrived(*slot));
         if self.migrating.is_empty() && self.importing.is_empty() {
             return;
         }
@@ -245,7 +252,7 @@ impl Cluster {
     /// receiver itself, with epoch 0, and is sent only to Russet nodes.
     pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
         let Some(shard_id) = self.nodes.get(target).map(|node| node.shard_id) else { return };
-        if header.status.run.is_none() || !self.nodes.myself().is_master() {
+        if !header.status.is_from_russet() || !self.nodes.myself().is_master() {
             return;
         }
         let mut offers = Vec::new();
@@ -274,7 +281,7 @@ impl Cluster {
         if is_outdated {
             return;
         }
-        for (slot, assignment) in &mut self.accepted {
+        for (slot, assignment) in &mut self.pending_assignments {
             if offered.has(*slot) && assignment.source == source_node.shard_id {
                 assignment.is_outbid = false;
             }
@@ -295,11 +302,11 @@ impl Cluster {
         for slot in &slots {
             log::notice(&format!("Completing the import of slot {slot}: its previous owner has released it"));
             self.importing.remove(slot);
-            self.accepted.remove(slot);
+            self.pending_assignments.remove(slot);
             self.nodes.assign(*slot, Some(MYSELF));
         }
-        self.touch(SaveNeed::Synced);
-        self.bump();
+        self.mark_changed(SaveNeed::Synced);
+        self.ensure_highest_epoch();
         self.announce_claim();
     }
 }

@@ -16,15 +16,16 @@ impl Cluster {
     /// so such a header can arrive after the node's claim.
     pub(super) fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let Some(node) = self.nodes.get(sender) else { return false };
-        let is_from_replica = header.master.is_some();
+        let is_from_replica = !header.is_from_master();
         if !node.is_voter() || !is_from_replica {
             return false;
         }
         // A candidate's header already carries the epoch in which it will win. Redis and Valkey do not flag their
         // elections, so use the time of their promotion instead.
-        let may_be_candidate = match header.status.run {
-            Some(_) => header.status.has(StatusFlags::ELECTING),
-            None => node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us()),
+        let may_be_candidate = if header.status.is_from_russet() {
+            header.status.has(StatusFlags::ELECTING)
+        } else {
+            node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us())
         };
         header.current_epoch < node.config_epoch || (header.current_epoch == node.config_epoch && may_be_candidate)
     }
@@ -50,7 +51,7 @@ impl Cluster {
             return;
         }
         if node.is_master() {
-            log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_at()));
+            log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_with_address()));
             // The demoted node's slots pass directly to its new master, so that no request finds them unassigned.
             if let Some(master) = master.filter(|master| *master != MYSELF) {
                 self.apply_newer_claim(master, header.config_epoch, &header.slots);
@@ -60,7 +61,8 @@ impl Cluster {
         self.set_replica(sender, master);
     }
 
-    /// Notes that another node is a replica. `master` is None if this node does not know its master yet.
+    /// Notes that another node is a replica. `master` is None if this node does not know its master yet. `MIGRATE_TO`,
+    /// which makes a master eligible for a spare replica, passes from the node to its master.
     fn set_replica(&mut self, key: NodeKey, master: Option<NodeKey>) {
         let shard_id = master.and_then(|master| self.nodes.get(master)).map(|master| master.shard_id);
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -70,7 +72,7 @@ impl Cluster {
         if let Some(master) = master.and_then(|master| self.nodes.get_mut(master)) {
             master.flags = master.flags.or(NodeFlags::MIGRATE_TO);
         }
-        self.touch(SaveNeed::Lazy);
+        self.mark_changed(SaveNeed::Lazy);
         self.leave_chain();
     }
 
@@ -82,8 +84,8 @@ impl Cluster {
         node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(migrate_to);
         node.master = None;
         node.promoted_at = Some(self.now.mono);
-        log::notice(&format!("Node {} is now a master", node.shown_at()));
-        self.touch(SaveNeed::Lazy);
+        log::notice(&format!("Node {} is now a master", node.shown_with_address()));
+        self.mark_changed(SaveNeed::Lazy);
     }
 
     /// If this node's master has become a replica, switches to replicating that node's master.
@@ -99,13 +101,14 @@ impl Cluster {
     /// Applies the claim in a master's header, and corrects the sender if the claim is stale.
     pub(super) fn update_claim(&mut self, sender: NodeKey, header: &Header) {
         let Some(node) = self.nodes.get_mut(sender) else { return };
-        let is_master = header.master.is_none();
+        let is_master = header.is_from_master();
         if is_master {
             node.note_claim(header.config_epoch, &header.slots);
             if header.config_epoch > node.config_epoch {
                 node.config_epoch = header.config_epoch;
-                self.touch(SaveNeed::Lazy);
+                self.mark_changed(SaveNeed::Lazy);
             }
+            // Resolve the slot migrations in which SETSLOT NODE has reached only one of the two masters.
             self.offer_released(sender, header);
             self.mark_outbid_assignments(sender, header.config_epoch, &header.slots);
         }
@@ -145,6 +148,7 @@ impl Cluster {
         }
     }
 
+    /// Handles an UPDATE, in which a peer reports the claim of the master `id`. One about this node is ignored.
     pub(super) fn handle_update(&mut self, id: &NodeId, config_epoch: u64, slots: &SlotSet) {
         if let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) {
             self.apply_newer_claim(key, config_epoch, slots);
@@ -161,7 +165,7 @@ impl Cluster {
             self.set_master(master);
         }
         self.apply_claim(master, epoch, slots);
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
     }
 
     /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
@@ -187,13 +191,14 @@ impl Cluster {
         }
         // If this master has lost slots, fsync nodes.conf, so that it does not serve them again after a restart.
         let has_lost_own_slots = has_lost_slots && my_master == Some(MYSELF);
-        self.touch(if has_lost_own_slots { SaveNeed::Synced } else { SaveNeed::Gathered });
+        self.mark_changed(if has_lost_own_slots { SaveNeed::Synced } else { SaveNeed::Batched });
         if has_lost_slots {
             self.follow_if_emptied(claimer);
         }
     }
 
-    /// Does a claim of this epoch change the owner of `slot`? A slot that its owner no longer claims goes to any claimer.
+    /// Does a claim of this epoch change the owner of `slot`? A slot that its owner no longer claims goes to any
+    /// claimer.
     fn takes_slot(&self, claimer: NodeKey, epoch: u64, slot: Slot) -> bool {
         let Some(owner) = self.nodes.owner(slot) else { return true };
         if owner == claimer {
@@ -216,7 +221,7 @@ impl Cluster {
         if is_failover || may_change_shard {
             log::notice(&format!(
                 "Configuration change detected. Reconfiguring myself as a replica of {}",
-                successor.shown_at()
+                successor.shown_with_address()
             ));
             self.replicate_node(successor_key);
         } else if self.nodes.myself().is_master() {
@@ -238,10 +243,10 @@ impl Cluster {
 
     /// Resolves a configuration epoch collision between two masters: the one with the smaller node ID takes a new
     /// epoch.
-    pub(super) fn resolve_collision(&mut self, sender: NodeKey, header: &Header) {
+    pub(super) fn resolve_epoch_collision(&mut self, sender: NodeKey, header: &Header) {
         let Some(other) = self.nodes.get(sender) else { return };
         let myself = self.nodes.myself();
-        let collides = myself.is_master() && header.master.is_none() && header.config_epoch == myself.config_epoch;
+        let collides = myself.is_master() && header.is_from_master() && header.config_epoch == myself.config_epoch;
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
         let may_be_replaced = self.is_unconfirmed() || self.open_dispute().is_some();
         if !collides || myself.id >= other.id || may_be_replaced {
@@ -252,6 +257,6 @@ impl Cluster {
         let epoch = self.current_epoch;
         self.nodes.myself_mut().config_epoch = epoch;
         log::warning(&format!("configEpoch collision with node {other}. configEpoch set to {epoch}"));
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
     }
 }

@@ -1,8 +1,12 @@
 //! Tracks the process behind each node ID, to detect exits, restarts and duplicate processes. Also writes and reads the
 //! `Status` of packets.
 //!
-//! A refused connection proves nothing, since firewalls refuse too. A process has exited if one of its links ended with a clean
-//! EOF, no link with it is left and its port refuses connections; or if its successor reports that it is loading.
+//! A refused connection proves nothing, since firewalls refuse too. A process has exited if one of its links ended with
+//! a clean EOF, no link with it is left and its port refuses connections; or if its successor reports that it is
+//! loading.
+//!
+//! A *run* is the random ID of one process; only Russet nodes send it. Exits count as evidence only under
+//! `cluster-fail-on-refused`.
 
 use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::wire::{Durability, Header, Kind, RunId, Status, StatusFlags};
@@ -26,7 +30,7 @@ pub(super) struct Process {
     pub(super) is_heard: bool,
     /// The flags from the node's latest heartbeat on the inbound link from that node, on which heartbeats arrive in
     /// order. Heartbeats of a process that is still loading do not update them.
-    pub(super) pushed: StatusFlags,
+    pub(super) inbound_flags: StatusFlags,
     /// The run ID of the node's latest process that sent a heartbeat after it had finished loading. This server has not
     /// confirmed the slots of any later process.
     pub(super) loaded_run: Option<RunId>,
@@ -70,9 +74,9 @@ struct Contender {
 impl Process {
     /// Whether the process's files would hold all its acknowledged writes if it has exited.
     pub(super) fn has_saved_writes(&self) -> bool {
-        match self.pushed.durability() {
+        match self.inbound_flags.durability() {
             Durability::None => false,
-            Durability::Rdb => self.pushed.has(StatusFlags::SHUTTING_DOWN),
+            Durability::Rdb => self.inbound_flags.has(StatusFlags::SHUTTING_DOWN),
             Durability::Aof | Durability::AofAlways => true,
         }
     }
@@ -102,9 +106,10 @@ impl Cluster {
         if has_exited { loaded_run } else { None }
     }
 
-    /// Returns whether this packet may come from a second process with a running node's ID, such as one that was started
-    /// from a copy of its directory. In that case, it also pings the known process to learn whether both are running.
-    pub(super) fn detect_duplicate(&mut self, key: NodeKey, header: &Header) -> bool {
+    /// Returns whether this packet may come from a second process with a running node's ID, such as one that was
+    /// started from a copy of its directory. In that case, it also pings the known process to learn whether both are
+    /// running.
+    pub(super) fn detect_duplicate_process(&mut self, key: NodeKey, header: &Header) -> bool {
         let now = self.now.mono;
         let Some(node) = self.nodes.get_mut(key) else { return false };
         if header.status.run.is_some() && header.status.run == node.process.duplicate_run {
@@ -132,7 +137,7 @@ impl Cluster {
             log::warning(&format!(
                 "A second process (port {}) uses the id of node {}. Stop it: it is ignored until it is restarted.",
                 header.port,
-                node.shown_at()
+                node.shown_with_address()
             ));
         }
         if node.ping_sent.is_none() {
@@ -141,8 +146,10 @@ impl Cluster {
         true
     }
 
-    /// Records the status in a heartbeat.
+    /// Records the status in a heartbeat. A new run ID reveals a restart, which may be reported as `Event::NodeStarted`
+    /// or `Event::MasterRestarted`.
     pub(super) fn note_status(&mut self, link: u64, sender: NodeKey, status: Status) {
+        // The sender voted for this node's early replacement less than the node timeout ago.
         if status.has(StatusFlags::REPLACED_EARLY) {
             self.candidacy.returned_in_time_at = Some(self.now.mono);
         }
@@ -172,11 +179,11 @@ impl Cluster {
         let has_restarted = process.loaded_run != status.run;
         if has_restarted {
             process.loaded_run = status.run;
-            process.was_shut_down = process.pushed.has(StatusFlags::SHUTTING_DOWN);
-            process.pushed = StatusFlags::default();
+            process.was_shut_down = process.inbound_flags.has(StatusFlags::SHUTTING_DOWN);
+            process.inbound_flags = StatusFlags::default();
         }
         if link.is_inbound {
-            process.pushed = status.flags;
+            process.inbound_flags = status.flags;
         }
         if has_restarted && is_my_master {
             self.emit_event(Event::MasterRestarted);
@@ -190,6 +197,7 @@ impl Cluster {
             .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation() || self.is_rejoining())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
+            // These two flags are capabilities, which this release always has.
             .or_if(StatusFlags::SYNC_REPLICATION, true)
             .or_if(StatusFlags::ARBITRATES, true)
             .or_if(StatusFlags::EXCLUDED, self.in_sync.is_excluded)
@@ -199,7 +207,7 @@ impl Cluster {
     }
 
     /// Adds to a heartbeat's status what a replica needs to know about its master.
-    pub(super) fn address_status(&self, status: &mut Status, receiver: NodeKey) {
+    pub(super) fn add_receiver_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
         // The receiver, a former master, may never hear from its successor, so the voters check on its behalf whether

@@ -12,7 +12,7 @@ const ORPHANED_US: u64 = 5_000_000;
 
 impl Cluster {
     /// Moves this replica to an orphaned master, if it is the chosen candidate.
-    pub(super) fn migration_cron(&mut self) {
+    pub(super) fn replica_migration_cron(&mut self) {
         let replica_counts = self.count_working_replicas();
         self.track_orphans(&replica_counts);
         if !self.settings.allow_replica_migration || !self.state.is_ok {
@@ -43,6 +43,7 @@ impl Cluster {
     /// Records since when each other master has been without a working replica.
     fn track_orphans(&mut self, replica_counts: &BTreeMap<NodeKey, usize>) {
         for (key, node) in self.nodes.others_mut() {
+            // `MIGRATE_TO` marks a master that has had replicas, or has joined a cluster with some.
             let wants_replica = node.is_voter() && node.flags.has(NodeFlags::MIGRATE_TO);
             let is_orphan = wants_replica && !node.flags.has(NodeFlags::FAIL) && !replica_counts.contains_key(&key);
             if is_orphan {

@@ -117,9 +117,10 @@ impl Cluster {
     }
 }
 
-fn write_counts(direction: &str, counts: &MessageCounts, text: &mut String) {
-    for ((_, name), count) in Kind::ALL.iter().zip(counts.0).filter(|(_, count)| *count > 0) {
+/// Appends the lines of CLUSTER INFO that count messages: one for each kind that has occurred, and the total.
+fn write_counts(direction: &str, MessageCounts(counts): &MessageCounts, text: &mut String) {
+    for ((_, name), count) in Kind::ALL.iter().zip(*counts).filter(|(_, count)| *count > 0) {
         let _ = write!(text, "cluster_stats_messages_{name}_{direction}:{count}\r\n");
     }
-    let _ = write!(text, "cluster_stats_messages_{direction}:{}\r\n", counts.0.iter().sum::<u64>());
+    let _ = write!(text, "cluster_stats_messages_{direction}:{}\r\n", counts.iter().sum::<u64>());
 }

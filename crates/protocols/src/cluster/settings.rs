@@ -96,7 +96,7 @@ impl Settings {
 
     /// The time within which a master hears from every other healthy master. Pings are sent at most once per cron run,
     /// however short the node timeout is.
-    pub(super) fn contact_us(&self) -> u64 {
+    pub(super) fn contact_timeout_us(&self) -> u64 {
         self.node_timeout_us().max(5 * super::CRON_US)
     }
 }

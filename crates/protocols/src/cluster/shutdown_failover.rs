@@ -7,6 +7,9 @@
 //! ```
 //!
 //! The attempt is aborted without a majority, when no replica is left, or when a started failover times out.
+//!
+//! If the outcome of an aborted failover is unknown, the other masters settle that *dispute* in an `arbitration`. In a
+//! `failback`, a promoted replica later returns the role to its former master.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -51,7 +54,7 @@ impl Cluster {
     /// no level remains eligible.
     pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
         self.now = now;
-        let is_weaker = |status: Status| status.run.is_some() && status.flags.durability() < durability;
+        let is_weaker = |status: Status| status.is_from_russet() && status.flags.durability() < durability;
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));
         let asked: BTreeSet<NodeKey> = weaker.map(|(key, _)| key).collect();
         if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
@@ -135,7 +138,7 @@ impl Cluster {
     /// Asks the best remaining replica to take over, and stores the attempt. Returns false if no replica is left.
     fn ask_successor(&mut self, mut failover: ShutdownFailover) -> bool {
         let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
-        log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_at()));
+        log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_with_address()));
         // `KEEP` tells the successor not to return the role when this node is back.
         if failover.is_final || self.is_failback_target(key) {
             self.send_signal(key, KEEP);
@@ -148,8 +151,8 @@ impl Cluster {
         true
     }
 
-    /// Among the replicas that have not been asked to take over yet, the former master if it is in sync, or else the one
-    /// with the highest replication offset.
+    /// Among the replicas that have not been asked to take over yet, the former master if it is in sync, or else the
+    /// one with the highest replication offset.
     fn best_successor(&self, asked: &BTreeSet<NodeKey>) -> Option<(NodeKey, &Node)> {
         let replicas = self.nodes.replicas_of(MYSELF);
         let candidates =
@@ -166,6 +169,7 @@ impl Cluster {
         voters.filter(|(key, node)| *key == MYSELF || self.is_available(*key, node)).count() >= self.nodes.quorum()
     }
 
+    /// Is the node connected, and not shutting down?
     fn is_available(&self, key: NodeKey, node: &Node) -> bool {
         self.open_link_to(key).is_some() && !node.process.status.has(StatusFlags::SHUTTING_DOWN)
     }

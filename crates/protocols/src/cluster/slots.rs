@@ -79,8 +79,10 @@ impl SlotSet {
         ranges
     }
 
+    /// The bitmap in words of 64 slots, with the lowest slot in the lowest bit.
     fn words(&self) -> impl Iterator<Item = u64> + '_ {
-        self.bits.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes))
+        let (chunks, _remainder) = self.bits.as_chunks();
+        chunks.iter().map(|bytes| u64::from_le_bytes(*bytes))
     }
 
     /// The slots that are in this set and not in `other`.

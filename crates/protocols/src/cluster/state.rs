@@ -13,7 +13,7 @@ use crate::base::slot::SLOTS;
 use crate::base::time::{MonoTime, Now};
 
 /// How long a newly started master waits to learn of configuration changes made while it was down.
-pub(super) const START_US: u64 = 2_000_000;
+pub(super) const STARTUP_WAIT_US: u64 = 2_000_000;
 /// The bounds on how long a master waits, after a partition from the majority ends, to learn of configuration changes.
 /// Within them, it waits for the node timeout, or until a majority has confirmed its slots.
 const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
@@ -34,7 +34,7 @@ impl Cluster {
     /// loss.
     pub(super) fn has_lost_majority(&self) -> bool {
         let now = self.now.mono;
-        let timeout_us = self.settings.contact_us();
+        let timeout_us = self.settings.contact_timeout_us();
         let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;
         let heard = self.nodes.iter().filter(|(key, node)| node.is_voter() && is_heard(*key, node)).count();
         self.nodes.myself().is_voter() && heard < self.nodes.quorum()
@@ -67,7 +67,7 @@ impl Cluster {
         // An answer to a ping from the partition does not count, so the node is asked again at once. A node that has
         // refused to confirm is asked again only by cron.
         if self.is_rejoining() && (is_confirmed || is_from_partition) {
-            self.has_changed = true;
+            self.needs_state_update = true;
         }
         if let Some(node) = self.nodes.get_mut(key) {
             node.process.answered_ping = Some(AnsweredPing { sent_at: asked, is_confirmed });
@@ -82,7 +82,7 @@ impl Cluster {
         let mut confirmation_count = 0;
         let mut to_ask = Vec::new();
         for (key, node) in self.nodes.iter().filter(|(_, node)| node.is_voter()) {
-            let is_russet = node.process.status.run.is_some();
+            let is_russet = node.process.status.is_from_russet();
             if key == MYSELF || node.process.answered_ping.is_some_and(is_confirmation) {
                 confirmation_count += 1;
             } else if is_russet && node.ping_sent.is_none() {
@@ -105,7 +105,7 @@ impl Cluster {
     pub(super) fn update_state(&mut self) {
         let now = self.now.mono;
         let is_master = self.nodes.myself().is_master();
-        let is_starting = !self.state.is_ok && !self.state.is_confirmed && now.since(self.started) < START_US;
+        let is_starting = !self.state.is_ok && !self.state.is_confirmed && now.since(self.started) < STARTUP_WAIT_US;
         if is_master && is_starting {
             return;
         }
@@ -115,6 +115,7 @@ impl Cluster {
         } else if self.is_rejoining() && self.confirmation.is_none() {
             self.confirm_rejoin();
         }
+        // This master may have been replaced: its slots are unconfirmed, or a graceful failover is undecided.
         let is_fenced = self.confirmation.is_some() || self.is_arbitration_overdue();
         let is_ok = has_majority && !is_fenced && self.has_required_coverage();
         if is_ok == self.state.is_ok {
@@ -128,6 +129,7 @@ impl Cluster {
         self.emit_event(Event::StateChanged { is_ok });
     }
 
+    /// Is a majority of the masters with slots free of failure flags? A voter must also have heard from a majority.
     fn reaches_majority(&self) -> bool {
         let reachable = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
         reachable.count() >= self.nodes.quorum() && !self.has_lost_majority()

@@ -27,6 +27,7 @@ pub struct InSyncFacts {
 }
 
 impl Cluster {
+    /// Stores the facts. A change may start or abort this replica's election.
     pub fn set_in_sync_facts(&mut self, now: Now, facts: InSyncFacts) {
         if facts != self.in_sync {
             self.now = now;
@@ -36,6 +37,7 @@ impl Cluster {
         }
     }
 
+    /// Does this node's shard have an in-sync set, the list of nodes that have every acknowledged write?
     pub(super) fn has_in_sync_set(&self) -> bool {
         self.in_sync.shards.contains(&self.nodes.myself().shard_id)
     }
@@ -46,6 +48,7 @@ impl Cluster {
         key != MYSELF && node.process.is_heard && !node.process.status.has(StatusFlags::SYNC_REPLICATION)
     }
 
+    /// Sends `payload` to those nodes in `to` that are connected and support synchronous replication.
     pub fn send_sync_replication_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
         self.now = now;
         for id in to {
@@ -70,6 +73,7 @@ impl Cluster {
         }
     }
 
+    /// Passes a message of synchronous replication to the server. Other module messages are ignored.
     pub(super) fn handle_module_message(&mut self, sender: NodeId, id: [u8; 8], payload: Vec<u8>) {
         if id == MODULE_ID {
             self.emit_event(Event::QuorumMessage { sender, payload });

@@ -1,4 +1,10 @@
 //! The voter's side of an election. Each master with slots votes at most once in an epoch.
+//!
+//! An *early* candidate asks for votes before the node timeout, because its master has exited, or *yields* after a
+//! restart with less data. `FORCE_ACK` asks for a vote although the master has not failed.
+//!
+//! A graceful failover is *revocable* if the master may abort it. Until its outcome is *settled*, the master and the
+//! candidate are *rivals* in a *dispute*, which the voters decide by `arbitration`.
 
 use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::process::EarlyVote;
@@ -23,17 +29,18 @@ pub(super) struct OpenVote {
 impl Cluster {
     /// Handles a replica's request for this node's vote.
     pub(super) fn handle_auth_request(&mut self, sender: NodeKey, header: &Header) {
+        // Notify the candidate of slots that were migrated to its shard, but are missing from its claim.
         self.offer_released(sender, header);
         if !self.nodes.myself().is_voter() {
             return;
         }
-        let Some(shown) = self.nodes.get(sender).map(Node::shown_at) else { return };
+        let Some(shown) = self.nodes.get(sender).map(Node::shown_with_address) else { return };
         let epoch = header.current_epoch;
         match self.check_request(sender, header) {
             Ok(master) => {
                 self.record_vote(sender, master, header);
                 log::notice(&format!("Failover auth granted to {shown} for epoch {epoch}"));
-                self.send_saved(sender, self.header(), Body::AuthAck);
+                self.send_after_save(sender, self.header(), Body::AuthAck);
             }
             Err(why) => {
                 // Send the newer claim to the candidate. A replica that missed its dead master's last claim could
@@ -51,7 +58,7 @@ impl Cluster {
         assert!(self.last_vote_epoch < self.current_epoch, "one vote per epoch");
         debug_assert_eq!(request.current_epoch, self.current_epoch, "a vote is for the current epoch");
         self.last_vote_epoch = self.current_epoch;
-        let until = self.now.mono.plus_us(self.settings.contact_us().saturating_mul(2));
+        let until = self.now.mono.plus_us(self.settings.contact_timeout_us().saturating_mul(2));
         let is_revocable = request.status.has(StatusFlags::REVOCABLE);
         if let Some(node) = self.nodes.get_mut(candidate) {
             node.open_vote = Some(OpenVote { master, epoch: self.current_epoch, until, is_revocable });
@@ -69,7 +76,7 @@ impl Cluster {
                 node.process.replaced_early = Some(EarlyVote { at: self.now.mono, successor: candidate });
             }
         }
-        self.touch(SaveNeed::Synced);
+        self.mark_changed(SaveNeed::Synced);
     }
 
     /// Returns the master that the candidate may replace, or the reason to deny the vote.
@@ -100,8 +107,11 @@ impl Cluster {
         }
         if header.status.has(StatusFlags::EARLY_CANDIDATE) {
             let has_exited = header.status.master_run.is_some() && self.exited_run(master) == header.status.master_run;
-            let yields =
-                if key == MYSELF { self.is_yielding() } else { master.process.pushed.has(StatusFlags::YIELDING) };
+            let yields = if key == MYSELF {
+                self.is_yielding()
+            } else {
+                master.process.inbound_flags.has(StatusFlags::YIELDING)
+            };
             // If this voter is shutting down too, the whole cluster may be stopping, and should keep its roles.
             let is_replaceable = yields || (has_exited && !self.readiness.is_shutting_down);
             if !is_replaceable {
@@ -133,9 +143,9 @@ impl Cluster {
         if predates_election {
             return;
         }
-        let has_won = header.master.is_none();
+        let has_won = header.is_from_master();
         // Only Russet reports whether it is still counting votes.
-        let has_stopped = header.status.run.is_some() && !header.status.has(StatusFlags::ELECTING);
+        let has_stopped = header.status.is_from_russet() && !header.status.has(StatusFlags::ELECTING);
         if has_won || has_stopped {
             node.open_vote = None;
         }

@@ -1,9 +1,10 @@
 //! A replica's second connection to its master, which carries its acknowledgements, the master's access hints, and its
 //! heartbeats under `sync-replication`. A cluster replica always opens it; any other does so at its master's request.
 //!
-//! A socket that is closed with unread input sends a reset and discards its unsent output. An acknowledgement on the replication
-//! link would thus destroy the clean EOF by which a replica knows that it has the last writes of a dead master. Without this link,
-//! acknowledgements use the replication link, and a failover may have to wait for the node timeout.
+//! A socket that is closed with unread input sends a reset and discards its unsent output. An acknowledgement on the
+//! replication link would thus destroy the clean EOF by which a replica knows that it has the last writes of a dead
+//! master. Without this link, acknowledgements use the replication link, and a failover may have to wait for the node
+//! timeout.
 //!
 //! ```text
 //! closed ──> connecting ──> handshake ── all replies are `+OK` ──> ready ── it closes ──> quiet ──> closed
@@ -35,6 +36,7 @@ pub struct AckLink {
 }
 
 impl AckLink {
+    /// May a connection attempt start now?
     pub fn is_due(&self, now: MonoTime) -> bool {
         self.link.is_none() && now >= self.retry_at
     }
@@ -46,6 +48,7 @@ impl AckLink {
         if let Some(argv) = &login {
             write_request(&mut out, argv);
         }
+        // The master finds this replica's replication link by the token, which was sent on that link too.
         let token = &greeting.introduction.stream_token;
         write_request(&mut out, &[b"REPLCONF", b"ack-for", token.as_bytes()]);
         self.replies_left = Some(1 + usize::from(login.is_some()));
@@ -87,11 +90,13 @@ impl AckLink {
         (self.received.len() <= MESSAGE_BYTES_MAX).then_some(heartbeats)
     }
 
-    /// The batches of access hints that `handle_received` has found.
+    /// The batches of access hints that `handle_received` has found. They identify the keys in use on the master, so
+    /// that this replica does not evict them after a promotion.
     pub(crate) fn take_access_hints(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.access_hints)
     }
 
+    /// Resets the state and schedules a retry. If the link was ready, acknowledgements pause for `QUIET_US`.
     pub fn handle_closed(&mut self, now: MonoTime) {
         let quiet_until = if self.is_ready() { now.plus_us(QUIET_US) } else { self.quiet_until };
         *self = AckLink { quiet_until, retry_at: now.plus_us(RETRY_US), ..AckLink::default() };

@@ -70,10 +70,12 @@ impl Feature {
         match name[0].to_ascii_lowercase() {
             b'b' if is("bless") => Some(Feature::BlessedKeys),
             b'c' if is("cms.initbydim") || is("cms.initbyprob") => {
+                // The only option after the key and the two dimensions is CELL_SIZE.
                 let has_cell_size = argv.len() > 4;
                 has_cell_size.then_some(Feature::CountMinCellSize)
             }
             b'c' if is("cms.incrby") => {
+                // The syntax is `CMS.INCRBY key item increment [item increment ...]`.
                 let mut increments = argv.iter().skip(3).step_by(2);
                 let has_decrement = increments.any(|increment| increment.starts_with(b"-"));
                 has_decrement.then_some(Feature::CountMinDecrement)

@@ -44,6 +44,7 @@ impl IncomingFile {
     pub fn append(&self, bytes: Vec<u8>, queue: &DiskQueue) {
         self.push(bytes.len(), queue, move |file| {
             append_all(file, &bytes)?;
+            // This starts the writeback without waiting for it.
             file.start_sync();
             Ok(())
         });

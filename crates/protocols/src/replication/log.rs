@@ -2,8 +2,8 @@
 //! offset into it, so there are no per-replica buffers. Its tail is the backlog for partial resyncs. Older blocks that
 //! a slow replica still needs are spilled to temporary files, oldest first.
 //!
-//! A block goes from `Memory` to `Queued` when its write is queued, and to `File` once that write has succeeded. After a
-//! failed write it stays `Queued`, and is written again. It can be discarded in any state.
+//! A block goes from `Memory` to `Queued` when its write is queued, and to `File` once that write has succeeded. After
+//! a failed write it stays `Queued`, and is written again. It can be discarded in any state.
 
 use std::collections::VecDeque;
 use std::io;
@@ -66,10 +66,12 @@ struct Writing {
 }
 
 impl Writing {
+    /// The state of a series of writes that starts at this log offset.
     fn from(offset: u64) -> Arc<Writing> {
         Arc::new(Writing { end: AtomicU64::new(offset), failure: OnceLock::new() })
     }
 
+    /// Appends a block to `file` on the disk thread, and records the new end or the error.
     fn write(&self, file: &TempFile, bytes: &[u8]) {
         // After a failed write, skip the later blocks, which would be stored at the wrong file offset.
         if self.failure.get().is_some() {
@@ -194,6 +196,7 @@ impl Log {
                 if back.has(offset)? {
                     return Ok(Some(back.bytes(offset)));
                 }
+                // Start a read at the beginning of the block, unless a read is already in flight.
                 if !back.is_asked()
                     && let Some(overflow) = &self.overflow
                 {
@@ -208,8 +211,9 @@ impl Log {
 
     /// The bytes of a range, block by block, up to the first block that is only in a file.
     pub fn in_memory(&self, range: Range<ReplOffset>) -> impl Iterator<Item = &[u8]> {
-        let mut offset = range.start.0;
-        let end = range.end.0.min(self.end);
+        let ReplOffset(mut offset) = range.start;
+        let ReplOffset(range_end) = range.end;
+        let end = range_end.min(self.end);
         std::iter::from_fn(move || {
             if offset < self.start || offset >= end {
                 return None;
@@ -282,8 +286,8 @@ impl Log {
         (self.end - self.blocks_start).div_ceil(BLOCK_BYTES as u64) == self.blocks.len() as u64
     }
 
-    /// Frees the blocks that have been written. After a failed write, it rewinds the queue to the first unwritten block,
-    /// and returns the error.
+    /// Frees the blocks that have been written. After a failed write, it rewinds the queue to the first unwritten
+    /// block, and returns the error.
     fn take_written(&mut self) -> io::Result<()> {
         let Some(overflow) = &mut self.overflow else { return Ok(()) };
         // Check for a failure first: nothing is written after a failure, so the end read afterwards is final.

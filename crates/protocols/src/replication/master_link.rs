@@ -8,6 +8,8 @@
 //! ```
 //!
 //! Every phase returns to `Connect` when the link closes.
+//!
+//! In a *dual-channel* sync, a second link carries the snapshot, while `early` buffers the stream of the first.
 
 mod handshake;
 
@@ -17,7 +19,7 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 
 use super::ack_link::AckLink;
-use super::early::Early;
+use super::early::{Early, Way};
 use super::incoming::Incoming;
 use super::stream::Stream;
 
@@ -176,7 +178,7 @@ pub struct Master {
     /// is the offset at which the copy is complete.
     pub recovers_until: Option<ReplOffset>,
     /// Did the master fail to confirm, on the last link, that it belongs to this replica's shard?
-    is_unconfirmed: bool,
+    is_shard_unconfirmed: bool,
     /// The number of consecutive full syncs that this replica refused because the master did not confirm its shard.
     pub foreign_syncs: u32,
     /// The number of full syncs in quick succession that were triggered by failed replicated commands.
@@ -246,7 +248,7 @@ impl Master {
             has_pinning_conflict: false,
             is_operators_choice: false,
             recovers_until: None,
-            is_unconfirmed: false,
+            is_shard_unconfirmed: false,
             foreign_syncs: 0,
             repairs: 0,
             is_nearly_ready: false,
@@ -269,6 +271,16 @@ impl Master {
     /// Chooses whether the next handshake asks for an uncompressed snapshot.
     pub(crate) fn set_loads_directly(&mut self, loads_directly: bool) {
         self.loads_directly = loads_directly;
+    }
+
+    /// Has the master chosen a dual-channel sync? This stays true after the sync, until the link closes.
+    fn uses_dual_channel(&self) -> bool {
+        self.dual_channel_protocol().is_some()
+    }
+
+    /// Whether the dual-channel sync follows Redis's protocol or Valkey's. None without such a sync.
+    fn dual_channel_protocol(&self) -> Option<Way> {
+        self.early.way
     }
 
     /// Is the link up and receiving the stream?
@@ -351,7 +363,7 @@ impl Master {
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;
         }
-        let has_dual_channel_failed = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
+        let has_dual_channel_failed = self.uses_dual_channel() && !self.is_up() && self.phase != Phase::Loading;
         self.failures_with_second =
             if has_dual_channel_failed { self.failures_with_second.saturating_add(1) } else { 0 };
         self.phase = Phase::Connect;
@@ -418,7 +430,7 @@ impl Master {
                 Phase::Connected | Phase::Loading => {
                     let rest = std::mem::take(&mut self.rest);
                     // A dedicated snapshot connection carries nothing after the snapshot.
-                    if self.early.way.is_none() {
+                    if !self.uses_dual_channel() {
                         self.stream.push(&rest);
                     }
                     return;
@@ -487,7 +499,7 @@ impl Master {
     /// Buffers bytes of the stream, including those that arrive before the snapshot is loaded.
     pub fn handle_stream(&mut self, now: MonoTime, bytes: &[u8], steps: &mut Vec<Step>) {
         self.last_io = now;
-        let is_dual_channel_sync = self.early.way.is_some() && !self.is_up();
+        let is_dual_channel_sync = self.uses_dual_channel() && !self.is_up();
         // After such a sync, new bytes must still queue behind those that it has buffered.
         if !is_dual_channel_sync && self.early.is_empty() {
             self.stream.push(bytes);
@@ -497,6 +509,7 @@ impl Master {
             log::warning("MASTER rejected the PSYNC of a dual-channel full sync");
             steps.push(Step::GiveUp);
         }
+        // In Valkey's protocol, PSYNC follows on this link once the master has answered the preceding REPLCONF.
         if let Some(request) = self.early.poll_request() {
             steps.push(Step::SendForStream(request));
         }
@@ -505,7 +518,8 @@ impl Master {
     /// Passes on `rest` as bytes of the snapshot, and keeps `after` as the unprocessed input.
     fn emit_snapshot_bytes(&mut self, steps: &mut Vec<Step>, after: Vec<u8>, is_end: bool) {
         let bytes = std::mem::replace(&mut self.rest, after);
-        self.snapshot_bytes.1 += bytes.len() as u64;
+        let (_total_bytes, received_bytes) = &mut self.snapshot_bytes;
+        *received_bytes += bytes.len() as u64;
         if !bytes.is_empty() {
             steps.push(Step::Snapshot(bytes));
         }

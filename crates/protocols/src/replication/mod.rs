@@ -1,6 +1,9 @@
 //! Replication: the log of the stream, the state of this server's replicas, and the link to its own master.
 //! Deliberately absent: sockets, commands, keys; `service::replication` executes the resulting actions. Called by
 //! `server`, `service`, `dispatch` and `commands`.
+//!
+//! A *propagation offset* is a position in the writes that this process has produced for its AOF and its replicas.
+//! Unlike a replication offset, it means nothing to other servers.
 
 pub mod ack_link;
 pub mod early;
@@ -314,7 +317,8 @@ impl Replication {
         self.second_repl_offset = -1;
     }
 
-    /// Do this server's data include the history `replid` up to `offset`, whether or not the backlog reaches back so far?
+    /// Do this server's data include the history `replid` up to `offset`, whether or not the backlog reaches back so
+    /// far?
     pub fn includes(&self, replid: &str, offset: ReplOffset) -> bool {
         let is_current = replid.eq_ignore_ascii_case(&self.replid) && offset <= self.log.end();
         is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset.0 < end))
@@ -375,6 +379,7 @@ impl Replication {
         // With the minimum backlog, sent bytes are not kept for the case that a connection breaks.
         let keeps_sent_bytes = backlog_bytes > BACKLOG_MIN;
         let needed = self.replicas.iter().filter_map(|(_, replica)| {
+            // `lacks_from` is the first unsent byte. `needs_from` also covers sent bytes that are not acknowledged.
             if keeps_sent_bytes { replica.needs_from(requests_acks) } else { replica.lacks_from() }
         });
         let needed = needed.chain(self.places.first_offset()).min();

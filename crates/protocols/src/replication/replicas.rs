@@ -202,6 +202,7 @@ impl Replica {
         self.capa_access_hints = true;
     }
 
+    /// Records `REPLCONF capa redis-8.12`: the replica can apply the data features of that Redis version.
     pub(crate) fn set_capa_redis_8_12(&mut self) {
         self.capa_redis_8_12 = true;
     }
@@ -255,6 +256,7 @@ impl Replica {
         missing.intersection(log.features_after(unsent_from))
     }
 
+    /// Is the replica presumably Redis? Russet announces itself by a capability, and Valkey by its version.
     fn is_redis(&self) -> bool {
         !self.capa_russet && self.version.is_none()
     }
@@ -317,7 +319,8 @@ impl Replica {
         }
     }
 
-    /// Records that the replica has applied the stream up to this offset.
+    /// Records that the replica has applied the stream up to this offset. It also adjusts the send window. `asks` is
+    /// whether this server regularly requests acknowledgements.
     pub fn acknowledge(&mut self, offset: ReplOffset, asks: bool) {
         // A replica cannot have applied more than it was sent.
         let offset = offset.min(self.cursor);

@@ -82,6 +82,7 @@ impl SpoolSink {
     /// # Errors
     /// On a disk error, or if no replica is reading any more.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        // `good_size` rounds a length up to the size that the allocator really uses.
         let fits = self.in_memory.load(Ordering::Relaxed) + good_size(bytes.len()) <= MEMORY_MAX;
         let is_spilled = if fits { false } else { self.spill(bytes)? };
         let chunk = if is_spilled {
@@ -133,13 +134,13 @@ pub struct Sharing {
 #[derive(Default)]
 pub struct SpoolReader {
     next: u64,
-    back: ReadBack,
+    disk_buffer: ReadBack,
 }
 
 impl SpoolReader {
     /// Is the next chunk being read from disk?
     pub fn is_waiting(&self) -> bool {
-        self.back.is_asked()
+        self.disk_buffer.is_asked()
     }
 }
 
@@ -160,6 +161,7 @@ impl Spool {
     /// A spool with its temporary file, which is made only if it is needed.
     pub fn new(disk: Arc<dyn Disk>, path: PathBuf, queue: Arc<DiskQueue>, delivery: Delivery) -> (Spool, SpoolSink) {
         let (sender, receiver) = channel();
+        // The disk budget limits only optional spilling. A snapshot that is delivered whole needs its file.
         let budget = (delivery != Delivery::Whole).then(|| (queue.disk_budget.clone(), Content::Snapshot));
         let file = TempFile::with_budget(disk, path, budget);
         let in_memory = Arc::<AtomicUsize>::default();
@@ -214,14 +216,15 @@ impl Spool {
         let bytes = match chunk {
             Chunk::Memory(counted) => counted.bytes.clone(),
             &Chunk::File { offset, len } => {
-                if !reader.back.has(offset)? {
-                    if !reader.back.is_asked() {
+                // If the chunk is not in the reader's buffer yet, queue a disk read, unless one is in flight.
+                if !reader.disk_buffer.has(offset)? {
+                    if !reader.disk_buffer.is_asked() {
                         let file = self.file.clone();
-                        reader.back.ask(offset, &self.queue, move || file.read(offset, len));
+                        reader.disk_buffer.ask(offset, &self.queue, move || file.read(offset, len));
                     }
                     return Ok(None);
                 }
-                Shared::new(reader.back.take())
+                Shared::new(reader.disk_buffer.take())
             }
         };
         reader.next += 1;

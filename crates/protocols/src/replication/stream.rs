@@ -154,6 +154,7 @@ impl Stream {
         }
     }
 
+    /// Parses a command that is one line of words, without RESP framing. False if the line is incomplete.
     fn inline_command(&mut self) -> Result<bool, Garbled> {
         let rest = &self.bytes[self.parsed..];
         let Some(len) = memchr::memchr(b'\n', rest) else {
@@ -256,6 +257,7 @@ impl Stream {
     }
 }
 
+/// Releases the capacity of a mostly empty buffer. It keeps twice its length, and at least `BYTES_KEPT` bytes.
 fn shrink<T>(buffer: &mut Vec<T>) {
     let kept = (2 * buffer.len()).max(BYTES_KEPT / size_of::<T>());
     if buffer.capacity() > 2 * kept {

@@ -102,7 +102,7 @@ impl ReadBack {
         });
     }
 
-    /// Is the byte at `offset` buffered?
+    /// Is the byte at `offset` buffered? It first collects the result of a read that has completed.
     ///
     /// # Errors
     /// Any disk error.

@@ -15,6 +15,9 @@
 //!
 //! In the last step, each other replica passes through the states of `Reconf`: `None`, `Sent` (SLAVEOF is sent),
 //! `InProgress` (it reports the new master) and `Done` (its link is up). `switch_master` then ends the failover.
+//!
+//! Throughout, `name` is the name of a monitored master. An `Instance` holds the connections to one server, and its
+//! latest INFO. A server is *foreign* if, under `sync-replication`, it belongs to another master's in-sync set.
 
 use std::collections::BTreeMap;
 
@@ -139,8 +142,10 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return };
         if self.is_failover_due(name, master) {
             self.start_failover(name, Reason::Down);
-            self.ask_other_sentinels(name, true);
+            let at_once = true;
+            self.ask_other_sentinels(name, at_once);
         }
+        // A master that has become a replica is promoted again if no other member of its in-sync set can be.
         self.restore_only_member(name);
         // Each step may end the failover or start the next step. The bound guards against an infinite loop.
         for _ in 0..8 {
@@ -224,8 +229,9 @@ impl Sentinel {
         if self.best_replica(&name, reason).is_none() {
             return Err(FailoverRefusal::NoGoodSlave);
         }
-        let knows_failover = self.instances.get(&master.instance).is_some_and(|instance| instance.info.knows_failover);
-        if reason == Reason::Coordinated && !knows_failover {
+        let supports_failover_command =
+            self.instances.get(&master.instance).is_some_and(|instance| instance.info.knows_failover);
+        if reason == Reason::Coordinated && !supports_failover_command {
             return Err(FailoverRefusal::NoGoodPrimary);
         }
         self.start_failover(&name, reason);
@@ -342,6 +348,7 @@ impl Sentinel {
         }
     }
 
+    /// Aborts the failover, and emits `event` with `text`, the master's description.
     fn abort(&mut self, name: &str, event: &str, text: &str) {
         self.emit_event(name, event, text);
         if let Some(master) = self.masters.get_mut(name) {
@@ -547,12 +554,14 @@ impl Sentinel {
         let others = master.replicas.iter().filter(|(address, _)| !self.names.is_same(address, to));
         let mut replicas: Vec<_> = others.map(|(address, replica)| (address.clone(), replica.is_demoted)).collect();
         if !self.names.is_same(&old, to) {
-            replicas.push((old.clone(), true));
+            // The old master counts as demoted until it has synced with its successor.
+            let is_demoted = true;
+            replicas.push((old.clone(), is_demoted));
         }
         self.swap_duplicate(name, &old, to);
         self.reset_master(name, to);
         if let Some(instance) = self.masters.get(name).map(|master| master.instance) {
-            self.maintain_links(instance, u64::MAX);
+            self.open_instance_links(instance);
         }
         let from = self.names.announced(&old);
         let to = self.names.announced(to);
@@ -592,6 +601,7 @@ impl Sentinel {
         master.last_failover = None;
         master.excluded_at = None;
         let replicas = std::mem::take(&mut master.replicas);
+        // The key 0 is a placeholder until the new instance is created below.
         let old = std::mem::replace(&mut master.instance, 0);
         to.clone_into(&mut master.address);
         for peer in master.sentinels.values_mut() {
@@ -632,8 +642,14 @@ impl Sentinel {
         master.replicas.insert(address.clone(), replica);
         let text = master.replica_text(address, &self.names);
         self.emit_event(name, "+slave", &text);
-        self.maintain_links(instance, u64::MAX);
+        self.open_instance_links(instance);
         true
+    }
+
+    /// Opens the links to a newly monitored server, which cannot have timed out yet.
+    fn open_instance_links(&mut self, key: InstanceKey) {
+        let down_after_us = u64::MAX;
+        self.maintain_links(key, down_after_us);
     }
 
     /// Handles a server's INFO reply: stores it, and reports a restart or a new role. A master's reply reveals its
@@ -672,6 +688,7 @@ impl Sentinel {
             let event = if role == expected { "+role-change" } else { "-role-change" };
             self.emit_event(&name, event, &format!("{text} new reported role is {}", role.name()));
         }
+        // This makes `finish_call` check whether a failover can start or advance.
         self.has_new_input = true;
         if let Some(address) = address {
             if self.running_failover(&name).is_some() {
@@ -687,7 +704,8 @@ impl Sentinel {
     /// Starts monitoring the unknown replicas in a master's INFO. Hostnames are ignored without `resolve-hostnames`.
     fn discover_replicas(&mut self, name: &str, info: &ServerInfo) {
         for address in &info.replicas {
-            if !self.names.takes(address) {
+            let is_allowed = self.names.takes(address);
+            if !is_allowed {
                 continue;
             }
             let is_added = self.add_replica(name, address);

@@ -33,6 +33,7 @@ pub enum Extension {
 }
 
 impl Extension {
+    /// Reads one extension: its total length (u32), its type (u16), two unused bytes, and the padded data.
     pub(super) fn parse(reader: &mut Reader<'_>) -> Result<Extension, Malformed> {
         let length = reader.u32()? as usize;
         let kind = reader.u16()?;
@@ -59,8 +60,11 @@ impl Extension {
         })
     }
 
+    /// Appends the extension: its total length, its type, two unused bytes, and the data, padded to a multiple of
+    /// eight.
     pub(super) fn emit(&self, out: &mut Vec<u8>) {
         let start = out.len();
+        // The length is filled in at the end.
         put_u32(out, 0);
         let kind = match self {
             Extension::Hostname(_) => 0,

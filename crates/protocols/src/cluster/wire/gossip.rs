@@ -36,6 +36,7 @@ impl GossipEntry {
         let bus_port = reader.u16()?;
         let flags = NodeFlags(reader.u16()?);
         let other_port = reader.u16()?;
+        // The last two bytes are unused.
         reader.take(2)?;
         Ok(GossipEntry { id, ping_sent, pong_received, ip, port, other_port, bus_port, flags })
     }
@@ -49,6 +50,7 @@ impl GossipEntry {
         put_u16(out, self.bus_port);
         put_u16(out, self.flags.0);
         put_u16(out, self.other_port);
+        // The last two bytes are unused.
         put_u16(out, 0);
     }
 }

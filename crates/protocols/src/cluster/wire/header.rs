@@ -81,10 +81,18 @@ pub struct Header {
 }
 
 impl Header {
+    /// Is the sender a master? Only a replica names a master of its own.
+    pub(crate) fn is_from_master(&self) -> bool {
+        self.master.is_none()
+    }
+
+    /// Reads the header at the start of a full packet, and the numbers of entries that follow it.
     pub(super) fn parse(packet: &[u8]) -> Result<(Header, Counts), Malformed> {
         let mut reader = Reader::new(packet);
+        // Skip the signature, the length and the version.
         reader.take(10)?;
         let port = reader.u16()?;
+        // Skip the message type, which the caller has read.
         reader.take(2)?;
         let gossip = reader.u16()?;
         let current_epoch = reader.epoch()?;

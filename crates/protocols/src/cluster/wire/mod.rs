@@ -26,6 +26,9 @@ use bytes::{Reader, put_u16, put_u32, put_u64};
 /// The magic bytes at the start of every packet.
 const SIGNATURE: &[u8; 4] = b"RCmb";
 const VERSION: u16 = 1;
+/// The positions of the total length and of the message type, in both kinds of header.
+const LENGTH_FIELD: std::ops::Range<usize> = 4..8;
+const TYPE_FIELD: std::ops::Range<usize> = 12..14;
 /// Bytes of the header of a light packet.
 const LIGHT_HEADER_BYTES: usize = 16;
 /// The number of leading bytes that `frame` and `is_ping` need.
@@ -157,7 +160,7 @@ pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
         return Err(Malformed::Stream);
     }
     let Some((start, _)) = stream.split_first_chunk::<LIGHT_HEADER_BYTES>() else { return Ok(None) };
-    let mut reader = Reader::new(&start[4..]);
+    let mut reader = Reader::new(&start[LENGTH_FIELD.start..]);
     let length = reader.u32()? as usize;
     // Skip the version and the port.
     reader.take(4)?;
@@ -171,12 +174,12 @@ pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
 
 /// Do these leading bytes belong to a ping packet?
 pub fn is_ping(head: &[u8]) -> bool {
-    head.get(12..14) == Some(&(Kind::Ping as u16).to_be_bytes())
+    head.get(TYPE_FIELD) == Some(&(Kind::Ping as u16).to_be_bytes())
 }
 
 /// Do these leading bytes belong to a manual failover request?
 pub fn is_mfstart(head: &[u8]) -> bool {
-    head.get(12..14) == Some(&(Kind::MfStart as u16).to_be_bytes())
+    head.get(TYPE_FIELD) == Some(&(Kind::MfStart as u16).to_be_bytes())
 }
 
 impl Packet {
@@ -189,6 +192,7 @@ impl Packet {
         // Skip the signature and the length, which `frame` has checked.
         reader.take(8)?;
         let version = reader.u16()?;
+        // Skip the port.
         reader.take(2)?;
         let number = reader.u16()?;
         if version != VERSION {
@@ -256,6 +260,7 @@ impl Packet {
                 header.emit(number, counts, &mut out);
             }
             None => {
+                // A light header has an unused field on each side of the type. The length is filled in at the end.
                 out.extend_from_slice(SIGNATURE);
                 put_u32(&mut out, 0);
                 put_u16(&mut out, VERSION);
@@ -294,7 +299,7 @@ impl Packet {
             Body::AuthRequest | Body::AuthAck | Body::MfStart => {}
         }
         let length = (out.len() as u32).to_be_bytes();
-        out[4..8].copy_from_slice(&length);
+        out[LENGTH_FIELD].copy_from_slice(&length);
         out
     }
 }

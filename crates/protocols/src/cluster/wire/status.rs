@@ -1,5 +1,5 @@
-//! Russet's addition to the header: the facts that an early failover and a restart depend on. It fills the last 22 of the
-//! header's 30 unused bytes, which Redis and Valkey send as zero and ignore.
+//! Russet's addition to the header: the facts that an early failover and a restart depend on. It fills the last 22 of
+//! the header's 30 unused bytes, which Redis and Valkey send as zero and ignore.
 //!
 //! ```text
 //! high flags u16 | "Ru" | low flags u16 | run u64 | master_run u64
@@ -71,10 +71,12 @@ impl StatusFlags {
     /// The graceful failover for which the sender has paused writes, or requests votes, is subject to arbitration.
     pub(crate) const REVOCABLE: StatusFlags = StatusFlags(1 << 17);
 
+    /// Flags that contain only this persistence level, in bits 6 and 7.
     pub(crate) const fn of(durability: Durability) -> StatusFlags {
         StatusFlags((durability as u32) << 6)
     }
 
+    /// The persistence level in bits 6 and 7.
     pub(crate) const fn durability(self) -> Durability {
         [Durability::None, Durability::Rdb, Durability::Aof, Durability::AofAlways][(self.0 >> 6 & 3) as usize]
     }
@@ -112,10 +114,16 @@ impl Status {
         if run.is_some() { Status { flags, run, master_run } } else { Status::default() }
     }
 
+    /// Was this status sent by a Russet node? Only those have a run ID.
+    pub(crate) fn is_from_russet(&self) -> bool {
+        self.run.is_some()
+    }
+
     pub(crate) fn has(&self, flag: StatusFlags) -> bool {
         self.flags.has(flag)
     }
 
+    /// Reads the status. It is empty if the marker is missing, as in packets from Redis and Valkey.
     pub(super) fn parse(reader: &mut Reader<'_>) -> Result<Status, Malformed> {
         let high_flags = u32::from(reader.u16()?);
         let marker = reader.u16()?;

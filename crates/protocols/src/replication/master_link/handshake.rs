@@ -1,4 +1,8 @@
 //! A replica's requests to its master and the master's replies, from PING to the header of the snapshot.
+//!
+//! In a *dual-channel* sync, a second connection carries the snapshot, while `Master::early` buffers the stream of the
+//! first. `Way` is the protocol of such a sync: Redis's or Valkey's. `Step::GiveUp` closes the link for a later retry.
+//! Under `sync-replication`, the *in-sync set* lists the servers that have every acknowledged write.
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -73,7 +77,7 @@ impl Master {
     /// Starts the handshake on a newly opened link.
     pub fn handle_opened(&mut self, now: MonoTime, greeting: &Greeting) -> Step {
         self.last_io = now;
-        if let Some(way) = self.early.way {
+        if let Some(way) = self.dual_channel_protocol() {
             let (text, left) = second_handshake_requests(greeting, way);
             self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
             return Step::Send(text);
@@ -88,6 +92,7 @@ impl Master {
     /// Handles a reply according to the current phase. None if there is nothing to do before the next line.
     pub(super) fn handle_line(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let error = line.strip_prefix('-');
+        let is_snapshot_connection = self.uses_dual_channel();
         match &mut self.phase {
             Phase::Ping => Some(self.handle_ping_reply(line, greeting)),
             Phase::Greeted { auth, left } => {
@@ -99,7 +104,7 @@ impl Master {
                         return Some(Step::GiveUp);
                     }
                 } else if let Some(error) = error {
-                    if self.early.way.is_some() {
+                    if is_snapshot_connection {
                         log::warning(&format!("MASTER rejected the RDB channel: {error}"));
                         return Some(Step::GiveUp);
                     }
@@ -111,7 +116,7 @@ impl Master {
             Phase::Identifying => Some(self.handle_cluster_master_reply(line, greeting)),
             Phase::AskingId => self.handle_myid_reply(line, greeting),
             Phase::CheckingShard => {
-                self.is_unconfirmed = error.is_some();
+                self.is_shard_unconfirmed = error.is_some();
                 Some(self.request_sync(greeting))
             }
             Phase::Psync => {
@@ -164,18 +169,19 @@ impl Master {
             log::warning(&format!("MASTER aborted replication with an error: {line}"));
             return Step::GiveUp;
         }
-        self.snapshot_bytes = (size, 0);
+        let received_bytes = 0;
+        self.snapshot_bytes = (size, received_bytes);
         Step::FullSync { replid, offset, size }
     }
 
     /// Asks the server at the master's address to confirm that it is the expected cluster node or, outside a cluster,
     /// that it belongs to this replica's shard. If no check is needed, requests the sync directly.
     fn identify(&mut self, greeting: &Greeting) -> Step {
-        if self.early.way.is_some() {
+        if self.uses_dual_channel() {
             return self.request_sync(greeting);
         }
         let Some(cluster) = &greeting.cluster else {
-            self.is_unconfirmed = false;
+            self.is_shard_unconfirmed = false;
             if greeting.introduction.shard.is_empty() || greeting.is_failover || self.is_operators_choice {
                 return self.request_sync(greeting);
             }
@@ -200,6 +206,8 @@ impl Master {
     /// Handles the reply to `REPLCONF cluster-master`. A server that does not know it is asked for its ID instead.
     fn handle_cluster_master_reply(&mut self, line: &str, greeting: &Greeting) -> Step {
         if line == "+OK" {
+            // With a master that accepts this option, a clean EOF on the link proves that this replica has received all
+            // acknowledged writes. That allows a failover before the node timeout.
             self.proves_sync = true;
             return self.request_sync(greeting);
         }
@@ -236,6 +244,7 @@ impl Master {
         }
     }
 
+    /// Logs that another node answers at the master's address, and aborts the handshake.
     fn refuse_other_node(&self, greeting: &Greeting) -> Step {
         let expected = expected_master_id(greeting);
         log::warning(&format!("The server at {}:{} is not node {expected}; not syncing from it", self.host, self.port));
@@ -244,13 +253,14 @@ impl Master {
 
     /// Whether to refuse this PSYNC reply because it would replace an in-sync member's data with that of a server that
     /// may belong to another shard. An older-version master of the same shard cannot confirm its shard either, but it
-    /// soon drops this replica from the in-sync set, after which the sync is accepted.
+    /// soon drops this replica from the in-sync set, after which the sync is accepted. Consecutive refusals are counted
+    /// in `foreign_syncs`, which lengthens the retry delay.
     fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
         let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
-        let is_refused = is_full_sync && self.is_unconfirmed && greeting.is_member;
+        let is_refused = is_full_sync && self.is_shard_unconfirmed && greeting.is_member;
         if !is_refused {
             // An error from a server that is still unconfirmed does not end a series of refusals.
-            let continues_series = self.is_unconfirmed && line.starts_with('-');
+            let continues_series = self.is_shard_unconfirmed && line.starts_with('-');
             if !continues_series {
                 self.foreign_syncs = 0;
             }
@@ -270,7 +280,7 @@ impl Master {
     fn request_sync(&mut self, greeting: &Greeting) -> Step {
         self.phase = Phase::Psync;
         let mut out = Vec::new();
-        match self.early.way {
+        match self.dual_channel_protocol() {
             None => {}
             Some(Way::Redis(_)) => {
                 write_request(&mut out, &[b"PSYNC", b"?", b"-1"]);
@@ -288,6 +298,8 @@ impl Master {
         Step::Send(out)
     }
 
+    /// Handles the reply to PSYNC, or to the snapshot request of a dual-channel sync. Returns None after `+FULLRESYNC`,
+    /// because the snapshot's header follows.
     fn handle_psync_reply(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let mut words = line.split_ascii_whitespace();
         self.has_yielded = false;
@@ -304,9 +316,11 @@ impl Master {
             }
             Some("-TRYAGAIN") => {
                 log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                // This shortens the delay before the next attempt.
                 self.is_nearly_ready = true;
                 Some(Step::GiveUp)
             }
+            // The master has restarted without data. It reports its uptime, and whether it has any keys by now.
             Some("-EMPTYMASTER") => {
                 let uptime_ms: u64 = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
                 Some(Step::EmptyMaster {
@@ -325,14 +339,14 @@ impl Master {
                 self.phase = Phase::SnapshotHeader { replid: replid.to_owned(), offset };
                 None
             }
-            Some("+RDBCHANNELSYNC") if self.early.way.is_none() => {
+            Some("+RDBCHANNELSYNC") if !self.uses_dual_channel() => {
                 let client = words.next().and_then(|client| client.parse().ok());
                 Some(self.begin_dual_channel(client.map(Way::Redis)))
             }
-            Some("+DUALCHANNELSYNC") if self.early.way.is_none() => Some(self.begin_dual_channel(Some(Way::Valkey))),
+            Some("+DUALCHANNELSYNC") if !self.uses_dual_channel() => Some(self.begin_dual_channel(Some(Way::Valkey))),
             Some(word) if word.starts_with("$ENDOFF:") => Some(self.ask_for_stream(line)),
             // `+CONTINUE` is valid only in reply to a request for a partial resync.
-            Some("+CONTINUE") if greeting.offset.is_some() && self.early.way.is_none() => {
+            Some("+CONTINUE") if greeting.offset.is_some() && !self.uses_dual_channel() => {
                 log::notice("Successful partial resynchronization with master.");
                 self.phase = Phase::Connected;
                 Some(Step::Continue(words.next().filter(|replid| replid.len() == 40).map(str::to_owned)))
@@ -349,10 +363,13 @@ impl Master {
         }
     }
 
-    /// Handles the master's request to transfer the snapshot on a second connection.
+    /// Handles the master's request to transfer the snapshot on a second connection. `way` is the master's protocol, or
+    /// None if its reply was malformed. The first connection stays open for the stream, and the returned step opens the
+    /// second.
     fn begin_dual_channel(&mut self, way: Option<Way>) -> Step {
         let Some(way) = way else { return Step::GiveUp };
         log::notice("PSYNC is not possible, initialize RDB channel.");
+        // Reset the buffer for the stream that arrives during the snapshot, including its recorded peak size.
         self.early.clear();
         self.early.way = Some(way);
         self.early.peak = 0;
@@ -367,7 +384,7 @@ impl Master {
             log::warning("Master replied with wrong $ENDOFF syntax.");
             return Step::GiveUp;
         };
-        if replid.len() != 40 || self.early.way != Some(Way::Valkey) {
+        if replid.len() != 40 || self.dual_channel_protocol() != Some(Way::Valkey) {
             return Step::GiveUp;
         }
         self.phase = Phase::SnapshotHeader { replid: (*replid).to_owned(), offset };
@@ -375,6 +392,7 @@ impl Master {
         let mut second = Vec::new();
         write_request(&mut first, &[b"REPLCONF", b"set-rdb-client-id", client.as_bytes()]);
         write_request(&mut second, &[b"PSYNC", replid.as_bytes(), (offset + 1).to_string().as_bytes()]);
+        // PSYNC is sent only after the reply to REPLCONF, because a master refuses it while a reply is pending.
         self.early.expect_replies(second);
         Step::SendForStream(first)
     }
@@ -440,6 +458,7 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, us
     let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"russet"];
     let (redis, valkey) = greeting.second_connection;
     let Offers { keeps_data, replaces_empty, replaces_stale, follows_planned_stop, is_recovering } = greeting.offers;
+    // Each capability is announced if its condition holds. The last two name data features that older replicas lack.
     let optional = [
         (redis, "rdb-channel-repl"),
         (valkey, "dual-channel"),

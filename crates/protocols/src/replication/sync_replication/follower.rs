@@ -1,4 +1,7 @@
 //! A replica's side of heartbeats and acknowledgements, and the leases that it has granted.
+//!
+//! A *lease* is this replica's promise not to serve as a master for some time. A `CopyId` identifies a server by its
+//! copy of the data, and a `Term` is one master's tenure. A *stamp* is the master's clock in a heartbeat.
 
 use std::collections::BTreeMap;
 

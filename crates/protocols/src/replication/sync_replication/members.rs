@@ -8,6 +8,9 @@
 //! ```
 //!
 //! Writes wait for the joining and the listed replicas.
+//!
+//! The *record* is the list of the in-sync set's members that a quorum stores. A `CopyId` identifies a replica by its
+//! copy of the data. A *lease* is a replica's promise not to serve as a master for some time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -137,6 +140,7 @@ impl Members {
     /// change.
     pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: ReplOffset, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
+        // The stamp echoes the time at which this master sent a heartbeat. A stamp in the future counts as now.
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
         // Updated once per heartbeat, because a member can reconnect from another address.
         if lease_until > peer.lease_until {

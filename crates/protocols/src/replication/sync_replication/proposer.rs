@@ -11,6 +11,10 @@
 //! ```
 //!
 //! It returns to `Surveying` when it learns of a higher term, resigns, or commits a record without members.
+//!
+//! A `Register` is a node's stored state: the highest term that it has promised, and its newest record. A record is
+//! *active* if it has members. Its *transfers* are slots whose ownership is passing between shards. A `StoreId`
+//! identifies a voter's state file, and a `CopyId` a member's copy of the data.
 
 use std::collections::BTreeMap;
 
@@ -72,6 +76,7 @@ pub struct Candidacy<'a> {
 }
 
 impl Candidacy<'_> {
+    /// This master's sponsor, if `record` lists it as a member.
     fn sponsor_in(&self, record: &Record) -> Option<Sponsor> {
         self.sponsor.filter(|sponsor| record.has_member(sponsor.copy))
     }
@@ -121,6 +126,7 @@ impl Proposer {
     /// Records the reply of the voter `name`. The caller must already have merged the reply's register into this node's
     /// register.
     pub fn handle_answer(&mut self, name: &str, mut answer: Answer) {
+        // Replies may be reordered, but the term and the version in one state file only grow.
         if let Some(earlier) = self.answers.get(name).filter(|earlier| earlier.store == answer.store) {
             answer.promised = answer.promised.max(earlier.promised);
             answer.version = answer.version.max(earlier.version);
@@ -316,12 +322,14 @@ impl Proposer {
         self.asking_since = None;
     }
 
+    /// Makes a request to the voters due immediately, and resets the backoff.
     pub fn ask_now(&mut self, now: MonoTime) {
         self.ask_at = now;
         self.retry_us = RETRY_US_MIN;
     }
 
     /// Whether a request to the voters is due. With `is_urgent`, requests repeat quickly even if no answer is needed.
+    /// If one is due, the next is scheduled.
     pub fn poll_ask(&mut self, now: MonoTime, is_urgent: bool) -> bool {
         if now < self.ask_at {
             return false;
@@ -332,6 +340,7 @@ impl Proposer {
         true
     }
 
+    /// When the next request to the voters is due.
     pub fn ask_at(&self) -> MonoTime {
         self.ask_at
     }
@@ -362,14 +371,17 @@ impl Proposer {
         &self.answers
     }
 
+    /// The last record that a quorum has stored in this node's current term.
     pub fn committed(&self) -> Option<&Record> {
         if let Phase::Leading { committed, .. } = &self.phase { committed.as_ref() } else { None }
     }
 
+    /// The record that this node has proposed, until a quorum has stored it.
     pub fn proposed(&self) -> Option<&Record> {
         if let Phase::Leading { proposed, .. } = &self.phase { proposed.as_ref() } else { None }
     }
 
+    /// The term that this node is preparing or leading.
     pub fn term(&self) -> Option<Term> {
         match &self.phase {
             Phase::Surveying => None,
@@ -378,6 +390,7 @@ impl Proposer {
         }
     }
 
+    /// The voter's latest answer. It does not count if the node has replaced its state file, and so lost its promises.
     fn answer_of(&self, voter: &Voter) -> Option<&Answer> {
         self.answers.get(&voter.name).filter(|answer| answer.store == voter.store)
     }
@@ -388,6 +401,7 @@ impl Proposer {
         !electors.is_empty() && self.answering(electors, is_wanted).len() == electors.len()
     }
 
+    /// The electors whose latest answer `is_wanted` accepts, as a sorted list of voters.
     fn answering(&self, electors: &[Elector], is_wanted: impl Fn(&Answer) -> bool) -> Vec<Voter> {
         let voter = |elector: &Elector| {
             let answer = self.answers.get(&elector.name).filter(|answer| is_wanted(answer))?;

@@ -90,6 +90,7 @@ impl Voter {
 }
 
 impl Record {
+    /// Is synchronous replication in effect? A record without members turns it off.
     pub fn is_active(&self) -> bool {
         !self.members.is_empty()
     }
@@ -98,11 +99,13 @@ impl Record {
         self.members.iter().any(|member| member.copy == copy)
     }
 
+    /// Does `agrees` hold for a majority of the voters and, during a change of voters, of the next voters too?
     pub fn has_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
         let has_majority = |voters: &[Voter]| voters.iter().filter(|voter| agrees(voter)).count() > voters.len() / 2;
         has_majority(&self.voters) && (self.next_voters.is_empty() || has_majority(&self.next_voters))
     }
 
+    /// The current and the next voters. A voter in both lists occurs twice.
     pub fn all_voters(&self) -> impl Iterator<Item = &Voter> {
         self.voters.iter().chain(&self.next_voters)
     }

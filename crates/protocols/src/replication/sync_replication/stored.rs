@@ -49,6 +49,8 @@ impl Stored {
         Stored { format: FORMAT, store, copy, proof: None, shard, registers: BTreeMap::new(), shards: BTreeMap::new() }
     }
 
+    /// Parses a state file, and checks its format number and the bounds of its names and counters.
+    ///
     /// # Errors
     /// If the text is not a valid state file.
     pub fn parse(text: &[u8]) -> Result<Stored, String> {

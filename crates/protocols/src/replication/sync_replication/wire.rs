@@ -122,6 +122,7 @@ impl Heartbeat {
 }
 
 impl Ack {
+    /// Parses `copy/term/proposer/offset/stamp`, and ignores any further fields.
     pub fn parse(text: &[u8]) -> Option<Ack> {
         let mut fields = std::str::from_utf8(text).ok()?.split('/');
         let (copy, promised) = parse_identity(&mut fields)?;
@@ -162,6 +163,7 @@ impl Introduction {
     }
 }
 
+/// Consumes three fields: the ID of the replica's copy of the data, and the number and proposer of its promised term.
 fn parse_identity<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<(CopyId, Term)> {
     let mut number = || fields.next()?.parse::<u64>().ok();
     let copy = CopyId(number()?);
@@ -191,6 +193,7 @@ fn is_valid_record(record: &Record) -> bool {
         && record.transfers.iter().all(is_valid_transfer)
 }
 
+/// Does this transfer of slots between shards have safe names, ascending slot ranges and a bounded version?
 fn is_valid_transfer(transfer: &Transfer) -> bool {
     let has_valid_names = is_word(&transfer.name) && is_word(&transfer.peer);
     let has_valid_ranges = transfer.slots.iter().all(|&(first, last)| first <= last && usize::from(last) < SLOTS);
