@@ -11,6 +11,9 @@
 //! An `AccessScan` is either within a pass or between two. The first pass sends all keys. A later pass begins once any
 //! key has been accessed, and sends the keys that were accessed since the previous pass began. A change of the bits'
 //! meaning resets the scan to its first pass.
+//!
+//! The *access bits* are a key's 24 bits of eviction metadata, which `lru()` returns under every policy. A *segment* is
+//! the part of a table that holds one range of hashes. `Queues` stands for S3-FIFO.
 
 use super::{AccessPolicy, DbIndex, Keyspace, lru};
 use crate::storage::Table;
@@ -62,6 +65,13 @@ struct AccessClocks {
     values: [u32; 2],
 }
 
+impl AccessClocks {
+    /// The first clock, which every policy uses.
+    fn primary(self) -> u32 {
+        self.values[0]
+    }
+}
+
 /// The access bits of one key.
 struct Hint<'a> {
     key: &'a [u8],
@@ -79,6 +89,7 @@ impl AccessScan {
         let clocks = keyspace.access_clocks();
         let latest_pass = self.current.or(self.previous);
         let has_meaning_changed = latest_pass.is_some_and(|pass| pass.meaning != clocks.meaning);
+        // After a policy change, the bits are not valid until the keyspace has reset (*renewed*) them for all keys.
         if keyspace.is_renewing_access() || has_meaning_changed {
             *self = AccessScan::default();
             return None;
@@ -89,7 +100,7 @@ impl AccessScan {
             if is_unchanged {
                 return None;
             }
-            self.current = Some(Pass { meaning: clocks.meaning, clock: clocks.values[0], accesses });
+            self.current = Some(Pass { meaning: clocks.meaning, clock: clocks.primary(), accesses });
         }
         while let Some(db) = keyspace.dbs.get(self.db) {
             if db.table().is_empty() {
@@ -109,7 +120,7 @@ impl AccessScan {
     /// batch, which may consist of its header alone.
     fn scan_table(&mut self, table: &Table, clocks: AccessClocks) -> Vec<u8> {
         let meaning = clocks.meaning;
-        let now = clocks.values[0];
+        let now = clocks.primary();
         // The previous pass has already sent the accesses from before its start.
         let age_max = self.previous.map(|pass| meaning.age(now, pass.clock));
         let mut batch = batch_header(clocks, self.db as u16);
@@ -177,7 +188,7 @@ pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
     }
     let db = keyspace.index_of(u16::from_le_bytes(db).into())?;
     let master_clocks = [u32::from_le_bytes(first_clock), u32::from_le_bytes(second_clock)];
-    let clock_skew = own_clocks.values[0].wrapping_sub(master_clocks[0]);
+    let clock_skew = own_clocks.primary().wrapping_sub(master_clocks[0]);
     let correction = match own_clocks.meaning {
         // These bits hold a time on the master's wall clock, which may differ from this machine's. Adding the
         // difference preserves each key's idle time.
@@ -237,6 +248,7 @@ impl Keyspace {
             self.prefetch_entry(db, hash);
         }
         for (hint, hash) in hints.iter().zip(hashes) {
+            // Convert the hash of the key's name to its hash in this database, which may differ in a pinned database.
             let hash = self.hash_in(db, hash);
             if let Some(mut found) = self.dbs[usize::from(db.0)].get_mut(hash, hint.key) {
                 found.entry.set_lru(hint.bits);
@@ -298,7 +310,9 @@ mod tests {
         let second = batches(&mut scan, &master);
         assert_eq!(second.concat().len(), HEADER_BYTES + 5 + b"key:7".len());
         assert!(batches(&mut scan, &master).is_empty());
-        first.iter().chain(&second).for_each(|batch| assert!(apply_access_hints(&mut replica, batch).is_some()));
+        for batch in first.iter().chain(&second) {
+            assert!(apply_access_hints(&mut replica, batch).is_some());
+        }
         let idle_ms = |key: &[u8]| lru::idle_ms(replica.inspect(DB, key).unwrap().lru(), replica.now);
         assert_eq!((idle_ms(b"key:7"), idle_ms(b"key:8")), (0, 50_000));
     }

@@ -215,6 +215,7 @@ impl Keyspace {
                 is_evicted = self.evict_unspared(policy);
             }
         }
+        // An eviction changes a key too, but must not count as a write whose key is to be spared.
         self.evict_pool.spared.skip_changes();
         is_evicted
     }
@@ -224,6 +225,7 @@ impl Keyspace {
         self.evict_pool.spared.add_last_request();
     }
 
+    /// Makes the spared keys ordinary candidates again.
     #[inline]
     pub(crate) fn end_sparing(&mut self) {
         self.evict_pool.spared.clear();
@@ -293,8 +295,8 @@ impl Keyspace {
         let now = self.now;
         let keyspace_policy = self.policy;
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt) {
-            let eligible = db.evictable(policy.volatile_only);
-            if eligible == 0 {
+            let evictable_count = db.evictable(policy.volatile_only);
+            if evictable_count == 0 {
                 continue;
             }
             has_evictable_keys = true;
@@ -302,12 +304,13 @@ impl Keyspace {
             let wanted = policy.samples * VICTIMS_PER_BATCH;
             let mut seen = 0;
             // The size of a batch varies around `wanted`, so accept two thirds of it as enough.
-            let enough = (wanted * 2 / 3).min(eligible);
+            let enough = (wanted * 2 / 3).min(evictable_count);
             for _ in 0..table_attempts(db, policy.volatile_only) {
-                db.table().sample_batch(pool.next_place(db.table()), wanted, |near, entry| {
+                db.table().sample_batch(pool.next_place(db.table()), wanted, |neighbour_hash, entry| {
                     if policy.is_evictable(entry) {
                         seen += 1;
-                        let hash = || self.hasher.hash_near(near, entry.key());
+                        // The key's slot is taken from the neighbour's hash, which saves computing it.
+                        let hash = || self.hasher.hash_near(neighbour_hash, entry.key());
                         let tie = if policy.order == VictimOrder::Lfu { self.rng.next_u64() & LFU_TIE_BITS } else { 0 };
                         let score = policy.score(entry, &keyspace_policy, now) ^ tie;
                         offer(&mut pool.candidates, score, DbIndex(index as u16), hash);
@@ -332,6 +335,7 @@ impl Keyspace {
     /// Evicts a random key that is not spared. The databases are tried in order, starting at a random one. Returns
     /// false if no key was found.
     pub(super) fn evict_random(&mut self, volatile_only: bool) -> bool {
+        // `occupied` lists the databases that may have keys.
         let count = self.occupied.0.len();
         let start = self.rng.below(count as u64) as usize;
         for step in 0..count {
@@ -517,11 +521,17 @@ mod tests {
                     KeepTtl::Clear,
                 );
             };
-            (0..40_000).for_each(|n| set(&mut keyspace, n));
+            for n in 0..40_000 {
+                set(&mut keyspace, n);
+            }
             let mut scanned = Vec::new();
             keyspace.dbs[0].table().for_each(|entry| scanned.push(entry.key().to_vec()));
-            scanned[..30_000].iter().for_each(|key| assert!(keyspace.db(DbIndex(0)).delete(key)));
-            (40_000..70_000).for_each(|n| set(&mut keyspace, n));
+            for key in &scanned[..30_000] {
+                assert!(keyspace.db(DbIndex(0)).delete(key));
+            }
+            for n in 40_000..70_000 {
+                set(&mut keyspace, n);
+            }
             let policy = EvictionPolicy { order: victims, volatile_only: false, samples: 5 };
             assert!((0..2000).all(|_| keyspace.evict_key(policy)));
             let lost = 30_000 - survivors(&mut keyspace, 40_000..70_000);

@@ -5,6 +5,9 @@
 //! `server::memory`). Eviction runs before commands, in time slices. If a slice ends above the limit,
 //! `Eviction::left_over` records the memory in use. The excess up to that level is *old*, and is evicted gradually over
 //! the next turns (iterations of the event loop). Anything above that level is evicted before the next command.
+//!
+//! A client's *unfinished* input is a partially received request or a queued transaction. The *memory gates* are the
+//! checks before a command that evict keys, refuse the command with OOM, or delay a write.
 
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
@@ -55,6 +58,8 @@ const LEASE_TABLE_DIVISOR: usize = 4;
 /// A request that adds this many bytes to a full cache causes so many evictions that its own keys could be among the
 /// victims. Those keys are therefore spared.
 const SPARED_BYTES_MIN: usize = 4096;
+/// The value of `Eviction::left_over` if no excess is carried over to later turns.
+const NO_EXCESS: usize = 0;
 
 /// The result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +85,8 @@ pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
 /// the excess from earlier turns. Each command also evicts as much as was added since the previous one, so that the
 /// excess does not grow. Nothing is evicted during loading, because a later command in the file could recreate the key.
 pub fn make_room(server: &mut Server) -> Room {
-    if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, 0) }
+    let request_bytes = 0;
+    if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, request_bytes) }
 }
 
 /// The bytes of a client's request that count as data before it is admitted. None if the request alone exceeds the
@@ -132,7 +138,7 @@ pub(crate) fn is_spared(server: &Server) -> bool {
 /// Are the data certain to be within their limit, without summing the accounts?
 #[inline]
 pub(super) fn is_within_limit(eviction: &Eviction) -> bool {
-    alloc::used_memory() <= eviction.safe_below && eviction.left_over == 0
+    alloc::used_memory() <= eviction.safe_below && eviction.left_over == NO_EXCESS
 }
 
 /// Would the memory gates pass any request, and evict nothing?
@@ -159,7 +165,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     }
     if used.bytes <= limit {
         server.keyspace.end_sparing();
-        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
+        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
         return Room::Enough;
     }
     if used.includes_buffers() {
@@ -171,7 +177,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     // A pause must not advance the replication offset, unless the process is near its limit. Cron evicts afterwards.
     let is_paused = server.pause.until.is_some_and(|until| server.now.mono < until);
     if is_paused && policy.is_some() && !server.memory.pressure.is_capped() {
-        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
+        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
         return Room::Coming;
     }
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
@@ -206,7 +212,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         server.keyspace.end_sparing();
     }
     server.eviction.spent_us += server.host.mono_us() - start_us;
-    let left_over = if continues_later { run.used.bytes } else { 0 };
+    let left_over = if continues_later { run.used.bytes } else { NO_EXCESS };
     note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, left_over);
     room
 }
@@ -261,6 +267,7 @@ impl EvictionRun {
             if !has_evicted {
                 return result_without_victims(server, self.used.data, self.limit);
             }
+            // Deliver the effects that the eviction has queued, as after a command.
             super::deliver::after_command(server);
             self.evicted_count += 1;
             // If the first eviction was enough, the quick check saves summing the accounts again.
@@ -332,7 +339,7 @@ impl EvictionRun {
     fn may_defer_to_compression(&self) -> bool {
         debug_assert!(self.used.bytes > self.limit, "a run ends as soon as the memory is within the limit");
         let is_small = self.used.bytes - self.limit <= compression::backlog_bytes_max(self.limit);
-        let is_first_and_evictable = self.left_over == 0 && self.policy.is_some();
+        let is_first_and_evictable = self.left_over == NO_EXCESS && self.policy.is_some();
         is_small || self.has_only_old_excess() || is_first_and_evictable
     }
 }
@@ -444,6 +451,7 @@ pub fn defragment(server: &mut Server) {
             return;
         }
         defrag.running_percent = defrag_percent(&server.config, ignored_bytes);
+        // `end_defrag_pass` subtracts these counts of moved and skipped allocations to judge the pass.
         defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
         defrag.since_us = now;
     }
@@ -506,6 +514,7 @@ fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
         // A pass that moved almost nothing postpones the next check. A pass over an empty keyspace does not, because it
         // does not show whether later keys can be moved.
         let delay_us = if is_fruitless && has_keys { DEFRAG_BACKOFF_US } else { DEFRAG_CHECK_US };
+        // Schedule the next check of the fragmentation.
         defrag.look_at_us = now + delay_us;
     }
 }
@@ -579,6 +588,7 @@ pub fn evict_clients(server: &mut Server) {
     if server.client_memory <= limit {
         return;
     }
+    // Clients with CLIENT NO-EVICT and the links of other servers (`PEER`) are exempt.
     let mut by_size: Vec<(usize, ClientId)> = server
         .clients
         .iter()
@@ -593,7 +603,8 @@ pub fn evict_clients(server: &mut Server) {
         }
         crate::base::log::notice(&format!("Evicting client: id={} tot-mem={bytes}", id.0));
         forget_memory(&mut server.clients, &mut server.client_memory, id);
-        server.close_client(id, false);
+        let flushes_output = false;
+        server.close_client(id, flushes_output);
         server.stats.evicted_clients += 1;
     }
 }

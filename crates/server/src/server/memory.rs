@@ -3,6 +3,9 @@
 //!
 //! The allocator's total is exact, and each owner reports its own memory, so the data are the difference. Unlike a sum
 //! over all writes, this cannot drift. An owner that cannot be exact overstates its memory, which evicts nothing.
+//!
+//! *Working memory* is everything but the data, such as buffers and the copies of a snapshot. An `Account` is one kind
+//! of it. `Pressure::headroom_beside(n)` is how much the process can safely allocate in addition to `n` bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -226,17 +229,20 @@ impl Server {
         let ledger = self.keyspace.ledger();
         let mut accounts = Account::ALL.map(|account| ledger.bytes_of(account));
         let clients = self.clients.usage();
+        // The buffer of propagated commands serves both the AOF and replication, but is counted only once.
         let propagated = if self.persistence.aof.writer.is_some() { Account::Aof } else { Account::Replication };
         let mut add = |account: Account, bytes: usize| accounts[account as usize] += bytes;
         add(propagated, self.propagation.memory_bytes());
         add(Account::Replication, self.replication_bytes() + clients.peer);
         add(Account::Aof, self.persistence.aof.writer.as_ref().map_or(0, |writer| writer.memory_bytes()));
-        if !self.slot_moves.exports.is_empty() || !self.migrations.ways.is_empty() {
+        let migrate_connections = &self.migrations.ways;
+        if !self.slot_moves.exports.is_empty() || !migrate_connections.is_empty() {
             add(Account::SlotMigration, self.slot_moves.memory_bytes() + self.migrations.memory_bytes());
         }
         let tables = self.tracking.memory_bytes() + self.pubsub.memory_bytes() + self.blocking.memory_bytes();
         add(Account::Connections, clients.connection + tables);
         add(Account::ClientInput, clients.input);
+        // The pool holds empty reply buffers for reuse.
         add(Account::ClientOutput, clients.replies + self.pooled_bytes);
         add(Account::Pushes, clients.pushes);
         add(Account::Scripts, self.scripting.allocated_bytes());
@@ -253,6 +259,7 @@ impl Server {
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
         let process_bytes = self.memory.pressure.headroom_beside(usage.data + backlog_bytes + cache_stats_bytes);
+        // The statistics come on top of the budget only as far as the process has memory beyond the minimum budget.
         let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
         // The budget is `working-memory` plus the unused part of the data's limit, as far as the process can hold it.
         // Without a limit on the data, only the process's limit bounds the budget.
@@ -347,18 +354,22 @@ impl Server {
         memory.data_limit = stricter_limit(config.maxmemory as usize, data_cap);
         memory.update_gate();
         self.keyspace.process_limit = memory.process_limit;
+        // Invalidate the cached threshold below which eviction skips its measurement.
         self.eviction.safe_below = 0;
         self.memory.budget_bytes = self.memory_budget().bytes;
     }
 
     /// The memory of the replication log, of full syncs, of the stream from the master, and of the cluster bus.
     fn replication_bytes(&self) -> usize {
+        // The spool holds the part of a full sync's snapshot that replicas have yet to read.
         let spooled = self.sharing.as_ref().map_or(0, |sharing| sharing.spool.memory_bytes());
         let received = self.replication.master.as_ref().map_or(0, |master| {
             let snapshot = master.incoming.as_ref().map_or(0, |incoming| incoming.memory_bytes());
-            master.stream.memory_bytes() + master.early.bytes() + snapshot
+            let buffered_during_sync = master.early.bytes();
+            master.stream.memory_bytes() + buffered_during_sync + snapshot
         });
         let replicas = self.replication.replicas.iter();
+        // Each replica has a buffer for reading the parts of the log that were spilled to disk.
         let read: usize = replicas.map(|(_, replica)| replica.read_back.memory_bytes(log::READ_BYTES as usize)).sum();
         self.mem_total_replication_buffers() + spooled + read + received + self.memory.bus_bytes
     }

@@ -9,6 +9,10 @@
 //! | `None` | lagging replicas, with writes paused | exit |
 //!
 //! `shutdown-timeout` ends the wait in any state. SHUTDOWN ABORT, or a failure to save, cancels the shutdown.
+//!
+//! The *in-sync set* holds the replicas that must acknowledge each write under synchronous replication. A *parked*
+//! script is a long-running one that is suspended between time slices. A server *claims* its data files, so that no
+//! other server writes to them. `ShutdownRequest` holds the options of SHUTDOWN, such as NOW, FORCE and SAVE.
 
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
@@ -53,6 +57,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     let must_wait = !request.now && server.shutdown_wait.is_some();
     if must_wait {
         if let Some(index) = index {
+            // Block the client until the shutdown completes or fails.
             wait_for_end(&mut server.clients, index);
         }
         return;
@@ -108,6 +113,7 @@ fn try_start_failover(server: &mut Server, request: ShutdownRequest) -> bool {
     has_started
 }
 
+/// Is there a replica that can be asked to take over?
 fn has_successor(server: &Server) -> bool {
     if server.has_in_sync_set() {
         let sync = server.sync_replication.as_deref();
@@ -117,6 +123,7 @@ fn has_successor(server: &Server) -> bool {
     }
 }
 
+/// Does the request or `cluster-failover-on-shutdown` call for a failover, and may the shutdown wait for it?
 fn wants_failover(server: &Server, request: ShutdownRequest) -> bool {
     (request.failover || request.failover_by_default) && can_wait(server)
 }
@@ -137,7 +144,9 @@ fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
 /// Pauses writes until the replicas have acknowledged everything written so far.
 fn hold_writes(server: &mut Server) {
     log::notice("Waiting for replicas before shutting down.");
-    server.pause(PauseCause::Shutdown, MonoTime(u64::MAX), true);
+    let no_deadline = MonoTime(u64::MAX);
+    let writes_only = true;
+    server.pause(PauseCause::Shutdown, no_deadline, writes_only);
     master::request_final_acks(server);
 }
 
@@ -146,6 +155,7 @@ fn online(server: &Server) -> impl Iterator<Item = (u64, &Replica)> {
     server.replication.replicas.iter().filter(|(_, replica)| replica.is_online() && !replica.rdb_only)
 }
 
+/// May the shutdown be delayed for a failover or for lagging replicas?
 fn can_wait(server: &Server) -> bool {
     server.config.shutdown_timeout > 0
         && !server.is_replica()
@@ -157,14 +167,22 @@ fn can_wait(server: &Server) -> bool {
 fn log_pending_writes(server: &mut Server) {
     // A parked script has no writes: it started while writes were paused.
     if server.scripting.parked.is_none() {
+        // This feeds the replication log too, even if the AOF is disabled.
         aof::write_now(server);
     }
 }
 
 /// Whether a replica has not acknowledged the whole log, or a reply still waits for the in-sync set.
 fn has_lagging(server: &Server) -> bool {
+    // Held replies do not count on a *fenced* master, which has stopped serving because another node may have replaced
+    // it.
     let has_held_replies = !server.is_fenced() && server.clients.iter().any(|client| server.awaits_commit(client));
-    has_held_replies || online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
+    has_held_replies || online(server).any(|(_, replica)| !has_caught_up(server, replica))
+}
+
+/// Has the replica acknowledged the whole log, apart from a trailing request for acknowledgements?
+fn has_caught_up(server: &Server, replica: &Replica) -> bool {
+    server.replication.is_all(replica.ack_offset)
 }
 
 /// Shuts down once the replicas are in sync or the timeout has expired. Called at the end of each turn.
@@ -227,6 +245,7 @@ fn poll_failover(server: &mut Server) -> bool {
     must_wait
 }
 
+/// How long a demoted master stays up to redirect its clients (`shutdown-linger`).
 fn linger_us(server: &Server) -> u64 {
     server.config.shutdown_linger as u64 * 1000
 }
@@ -266,13 +285,16 @@ pub fn abort(server: &mut Server) -> bool {
 /// Cancels the shutdown: the clients that requested it get an error, and writes resume.
 fn cancel_shutdown(server: &mut Server) {
     server.shutdown_wait = None;
+    // A background thread may answer other servers' pings again.
     server.host.set_ending(false);
     server.host.accept_clients(&server.config);
     let now = server.now;
     if let Some(cluster) = &mut server.cluster {
+        // Cancel the graceful failover, if one was started.
         cluster.keep_slots(now);
     }
     if let Some(sync) = &mut server.sync_replication {
+        // Stop waiting for a failover within the in-sync set.
         sync.timers.shutdown_failover_until = MonoTime(0);
     }
     server.end_pause_of(PauseCause::Shutdown);
@@ -296,6 +318,7 @@ fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     false
 }
 
+/// On a master, logs each lagging replica and the number of replicas that are in sync.
 fn report_replica_lag(server: &Server) {
     if server.is_replica() {
         return;
@@ -307,7 +330,7 @@ fn report_replica_lag(server: &Server) {
     for (client, replica) in online(server) {
         all += 1;
         let behind = end.bytes_since(replica.ack_offset);
-        if server.replication.is_all(replica.ack_offset) {
+        if has_caught_up(server, replica) {
             in_sync += 1;
             continue;
         }
@@ -348,6 +371,7 @@ pub(crate) fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
         log::warning("Refusing to shut down: this master still owns slots (SAFE).");
         return false;
     }
+    // From now on, no background thread answers other servers' pings, however long the final save takes.
     server.host.set_ending(true);
     let had_saved = server.persistence.saves > 0;
     // A partially loaded dataset must not replace the files.
@@ -359,9 +383,11 @@ pub(crate) fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     }
     let was_first_save = !had_saved && server.persistence.saves > 0;
     if was_first_save && server.clients.iter().any(Client::is_sentinel) {
+        // Notify the sentinels of the save, because the last INFO that they have read showed none.
         publish(server, ChannelKind::Channel, HELLO_CHANNEL, SAVED_AT_EXIT, CommitEpoch::NONE);
     }
     server.stop_serving();
+    // Remove the temporary file of a snapshot that this replica was receiving, if any.
     full_sync::remove_file(&mut server.replication, &mut *server.host);
     // Release the claims on the data files now, so that a replacement server can claim them however long this
     // process takes to exit.
@@ -419,6 +445,7 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     }
     aof::request_end_offset(&mut PersistenceContext::of(server));
     aof::wait_for_background(server);
+    // The data files are final now. Record the shutdown, and which files hold the data, for the next start.
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
@@ -440,6 +467,7 @@ fn complete_aof(server: &mut Server, is_forced: bool) {
     commit::release(server);
 }
 
+/// Must the RDB file be saved before the exit? SAVE and NOSAVE take precedence over the save points.
 fn wants_final_save(server: &Server, request: ShutdownRequest) -> bool {
     if request.save {
         return true;

@@ -11,6 +11,9 @@
 //! | discarding | `Keyspace::is_discarding_snapshot` | free, once the scan has ended and its copies are released |
 //!
 //! A save that is accepted but cannot run yet is *postponed* (`Persistence::rdb_waits`). `snapshot_queue` begins it.
+//!
+//! The scan pauses while the unwritten copies exceed `Memory::scan_window`. The end of a snapshot for an AOF rewrite or
+//! for replicas is returned as an `Event`, which the caller delivers to that subsystem.
 
 use std::path::{Path, PathBuf};
 
@@ -77,6 +80,7 @@ pub(super) enum Waiting {
 }
 
 impl Waiting {
+    /// The priority of the threads that write the snapshot. It is low while clients are being served.
     fn urgency(self) -> Urgency {
         if self == Waiting::Yes { Urgency::Usual } else { Urgency::Low }
     }
@@ -95,13 +99,17 @@ pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRef
     }
     // The file records the replication offset, so every change in the dataset must be in the log by then.
     // That is impossible in the middle of a transaction or of a write command; `rdb_sink` then omits the offset.
-    let is_mid_write = server.propagation.is_within_unit() || server.persistence.is_ahead;
+    let is_in_transaction = server.propagation.is_within_unit();
+    let has_unpropagated_change = server.persistence.is_ahead;
+    let is_mid_write = is_in_transaction || has_unpropagated_change;
     if !is_mid_write {
+        // Append the buffered writes to the replication log.
         epoch::end(server);
     }
     let dirty = server.keyspace.dirty;
     let size = server.keyspace.begin_snapshot();
-    let options = rdb_options(server, size.clone(), false);
+    let is_aof_base = false;
+    let options = rdb_options(server, size.clone(), is_aof_base);
     let cx = &mut PersistenceContext::of(server);
     let sink = rdb_sink(cx, options, waiting);
     if let Err(why) = start(cx, sink, Purpose::Rdb, waiting, &size, dirty) {
@@ -127,7 +135,7 @@ pub(super) fn try_claim(cx: &mut PersistenceContext<'_>, written: Written) -> Re
 /// Releases the claim on the RDB file or the AOF if the configuration does not call for that file and no write to it is
 /// in progress.
 pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
-    if config.save.0.is_empty() && !persistence.is_saving() {
+    if !has_save_points(config) && !persistence.is_saving() {
         persistence.claims.give_back(Written::Rdb);
     }
     let aof = &persistence.aof;
@@ -135,6 +143,10 @@ pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
     if !config.appendonly && !is_aof_in_use {
         persistence.claims.give_back(Written::Aof);
     }
+}
+
+fn has_save_points(config: &Config) -> bool {
+    !config.save.0.is_empty()
 }
 
 /// Can a snapshot start? Not during loading, and not while another snapshot is running. After a snapshot is aborted,
@@ -163,6 +175,7 @@ pub(super) fn start(
         urgency: waiting.urgency(),
         processors: workers::cpu_list(config, purpose),
     };
+    // The writer's buffers count toward the memory account of snapshots, starting at zero bytes.
     let buffers = cx.keyspace.ledger().charge_to(Account::Snapshots, 0);
     let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
     if let Err(error) = cx.host.spawn("snapshot", job) {
@@ -170,6 +183,7 @@ pub(super) fn start(
         return Err(reason(&error));
     }
     cx.persistence.running = Some(Running {
+        // This field is unused.
         last_sign: (0, 0),
         snapshot,
         purpose,
@@ -196,9 +210,13 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, waiting: W
     remove_cancelled_file(cx.persistence, cx.host);
     cx.persistence.temp_file = Some(cx.host.disk().absolute(&temp));
     let incremental = cx.config.rdb_save_incremental_fsync;
-    let file = FileSink::new(cx.host.disk(), &temp, &path, incremental, cx.host.breathe());
+    let disk = cx.host.disk();
+    let yield_cpu = cx.host.breathe();
+    let file = FileSink::new(disk, &temp, &path, incremental, yield_cpu);
     let propagation = &cx.propagation;
-    let has_unlogged_changes = cx.persistence.is_ahead || propagation.offset() != propagation.ended_at();
+    let has_unpropagated_change = cx.persistence.is_ahead;
+    let logged_offset = propagation.ended_at();
+    let has_unlogged_changes = has_unpropagated_change || propagation.offset() != logged_offset;
     if has_unlogged_changes {
         // Omit the replication position, because the data does not match the offset: after a restart, a replica could
         // resume and miss the remaining writes.
@@ -237,11 +255,14 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
         checksum: config.rdbchecksum,
         functions: server.scripting.libraries.codes(),
         catalog: server.keyspace.indexes.catalog().clone(),
+        // A caller that needs the slot imports in progress adds them.
         arrivals: Vec::new(),
         aux,
         size,
         access,
         policy: server.keyspace.policy,
+        // `Exact` keeps the internal state of module values on which later writes depend. `Settled` saves them as Redis
+        // does.
         fidelity: if may_precede_commands { Fidelity::Exact } else { Fidelity::Settled },
         omits_module_types: false,
         now: server.now.unix(),
@@ -302,9 +323,11 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
         aux.push(("repl-id", server.replication.replid.clone().into_bytes()));
         aux.push(("repl-offset", server.replication.offset().to_string().into_bytes()));
     }
+    // A replica records that its replication stream originates from Redis 8.
     if server.is_replica() && server.keyspace.policy.replays_redis_8_json {
         aux.push((REDIS_8_STREAM, number(1)));
     }
+    // This field is present only if the dataset uses features of Redis 8.12.
     aux.extend(russet_data::internal::features_field(&server.keyspace));
     aux.push(("aof-base", number(usize::from(is_aof_base))));
     aux
@@ -434,6 +457,8 @@ pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
     // Pieces are sent even while the scan waits for memory, because commands keep filling them.
     send_pieces(cx.persistence, cx.keyspace);
     let mut before = cx.host.mono_us();
+    // `Pace` is the scan's time budget. It is updated for each event loop iteration (*turn*), and charged for each
+    // step.
     cx.persistence.pace.turn(before, turn_us);
     while cx.persistence.pace.may_continue() && wants_slice(cx.persistence, cx.keyspace, cx.sharing, cx.memory) {
         let step = scan_step(cx.persistence, cx.keyspace);
@@ -543,6 +568,7 @@ fn remove_cancelled_file(persistence: &mut Persistence, host: &dyn Host) {
     }
 }
 
+/// Records a successful save. `dirty` is the keyspace's count of changes that the file includes.
 fn note_success(persistence: &mut Persistence, now: Now, dirty: u64) {
     persistence.dirty_saved = dirty;
     persistence.last_save = now.unix().seconds();
@@ -593,8 +619,7 @@ pub(super) fn retry_failed(server: &mut Server) {
     const RETRY_US: u64 = 5_000_000;
     let persistence = &server.persistence;
     let is_due = persistence.last_try_at.is_none_or(|at| server.now.mono.since(at) >= RETRY_US);
-    let has_save_points = !server.config.save.0.is_empty();
-    if persistence.last_bgsave_ok || !is_due || !has_save_points {
+    if persistence.last_bgsave_ok || !is_due || !has_save_points(&server.config) {
         return;
     }
     if begin_rdb(server).is_ok() {

@@ -13,9 +13,11 @@ use super::snapshot::{self, SaveRefusal, Waiting};
 
 /// Handles the end of the running snapshot, and starts the next one.
 pub fn settle(server: &mut Server) {
+    // Pass the new output of a full sync's snapshot to its replicas.
     master::share(server);
     if server.persistence.running.is_some() {
         let event = snapshot::finish_if_written(&mut PersistenceContext::of(server));
+        // Report the end of the snapshot to the AOF rewrite or the full sync that it served.
         commit::route(server, event);
     }
     master::begin_snapshot(server);
@@ -27,7 +29,8 @@ pub fn settle(server: &mut Server) {
 
 /// Begins a save that had to wait for another snapshot or for memory, once it can run.
 fn begin_postponed_save(server: &mut Server) {
-    let is_due = server.persistence.rdb_waits && server.now.mono >= server.persistence.saves_resume_at;
+    let is_postponed = server.persistence.rdb_waits;
+    let is_due = is_postponed && server.now.mono >= server.persistence.saves_resume_at;
     if is_due && snapshot::is_free(server) {
         server.persistence.rdb_waits = false;
         // If the save does not begin, the log has the reason.
@@ -40,6 +43,7 @@ fn begin_scheduled_rewrite(server: &mut Server) {
     if !rewrite::is_scheduled_due(server) {
         return;
     }
+    // If much of the AOF is unsynced, this requests an fsync, and the rewrite stays scheduled until that completes.
     let is_synced = super::aof::sync_ahead_of_rewrite(server);
     if is_synced {
         // `begin` logs any failure.

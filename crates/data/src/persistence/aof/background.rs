@@ -298,12 +298,14 @@ struct BackgroundJob {
 }
 
 impl BackgroundJob {
+    /// Enters the failed state, logs the error, and publishes it for `Background::take_failure`.
     fn fail(&mut self, what: &str, error: &io::Error) {
         self.has_disk_failed = true;
         crate::base::log::warning(&format!("{what}: {}", reason(error)));
         *locked(&self.shared.failure) = Some(reason(error));
     }
 
+    /// Executes one order, and publishes its result in `shared`.
     fn execute(&mut self, order: Order) {
         match order {
             // Skip these orders after a failure. The current file may have lost its tail, so a manifest must not list a
@@ -349,6 +351,7 @@ impl BackgroundJob {
         }
     }
 
+    /// Passes an unlinked file to the freeing job, which closes it.
     fn free(&self, content: Unlinked) {
         // If the freeing job has exited, the content is freed here.
         let _ = self.removed.send(content);
@@ -578,7 +581,9 @@ mod tests {
     #[test]
     fn a_commit_succeeds_even_if_the_manifest_cleanup_fails() {
         let disk = MemoryDisk::default();
-        ["new", "base"].iter().for_each(|name| disk.put(Path::new(name), b"content"));
+        for name in ["new", "base"] {
+            disk.put(Path::new(name), b"content");
+        }
         let (mut background, mut job, _freeing) = Background::new(Arc::new(disk.clone()), Arc::new(|| {}));
         disk.set_room(12);
         background.send(Order::Commit(Box::new(Commit {

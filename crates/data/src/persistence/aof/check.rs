@@ -90,7 +90,8 @@ impl<'a> Check<'a> {
             self.check_manifest(path)
         } else {
             self.console.show("Start checking Old-Style AOF\n");
-            self.check_and_report("AOF", path, rdb::has_signature(&head), true)
+            let is_last = true;
+            self.check_and_report("AOF", path, rdb::has_signature(&head), is_last)
         };
         match result {
             Ok(()) => 0,
@@ -120,12 +121,15 @@ impl<'a> Check<'a> {
             let is_rdb = rdb::has_signature(&head);
             let format = if is_rdb { "RDB" } else { "RESP" };
             self.console.show(&format!("Start to check BASE AOF ({format} format).\n"));
-            self.check_and_report("BASE AOF", &path, is_rdb, manifest.incremental.is_empty())?;
+            let is_last = manifest.incremental.is_empty();
+            self.check_and_report("BASE AOF", &path, is_rdb, is_last)?;
         }
         if let Some(last) = manifest.incremental.last() {
             self.console.show("Start to check INCR files.\n");
             for file in &manifest.incremental {
-                self.check_and_report("INCR AOF", &path_beside_manifest(&file.name), false, file == last)?;
+                let is_rdb = false;
+                let is_last = file == last;
+                self.check_and_report("INCR AOF", &path_beside_manifest(&file.name), is_rdb, is_last)?;
             }
         }
         self.console.show("All AOF files and manifest are valid\n");

@@ -96,6 +96,7 @@ impl Checksum {
         Ok(is_intact)
     }
 
+    /// The digest of the preceding files and of the bytes hashed so far in the current one.
     fn digest(&self) -> u64 {
         xxh3_64_with_seed(&self.file.digest().to_le_bytes(), self.preceding)
     }

@@ -4,6 +4,9 @@
 //! Each file passes through the states of `Section`. It starts in `Rdb` if it has an RDB signature, and otherwise in
 //! `Commands`. The end of the RDB data leads to `Commands`, even if none follow. The end of the commands yields
 //! `Loaded::FileEnd`, after which the next file is opened. `Loaded::End` follows the last file.
+//!
+//! `Stop::Short` reports a torn tail, and `Stop::Format` a corrupt one. In both, `valid` is the length of the file's
+//! valid prefix. `pinned` is the value of `cluster-pinned-databases` with which a file was written.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
@@ -231,6 +234,7 @@ impl AofSource {
     }
 
     /// The next item of a file, or None at its end.
+    /// Unless its commands have ended, the file is stored in `current` for the next call.
     fn next_in_file(&mut self, file: &FileToLoad, section: Section) -> Option<Loaded> {
         match section {
             Section::Rdb { mut source, size } => match source.next() {
@@ -263,8 +267,10 @@ impl AofSource {
         self.report.keys_loaded += report.keys_loaded;
         self.report.keys_expired += report.keys_expired;
         self.report.empty_keys_skipped += report.empty_keys_skipped;
+        // These flags show whether any file stored idle times or access frequencies for its keys.
         self.report.notes_idle |= report.notes_idle;
         self.report.notes_frequency |= report.notes_frequency;
+        // The only AUX field that is kept shows that the replication stream originates from Redis 8.
         let kept_fields = report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes());
         self.report.aux.extend(kept_fields);
         let loaded = report.keys_loaded;
@@ -428,6 +434,7 @@ impl LoadSource for AofSource {
         self.bytes_done + current_bytes
     }
 
+    /// The `used-mem` AUX field of the RDB data that are being read, if any.
     fn used_mem(&self) -> Option<u64> {
         let current = self.current.as_ref()?;
         match &current.section {

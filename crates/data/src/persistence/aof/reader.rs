@@ -379,7 +379,9 @@ impl CommandReader {
         let mut ahead = CommandReader::new(file, name, self.argument_max, (read, stream), self.offset());
         loop {
             ahead.read_command()?;
-            if ahead.is_last_named(b"exec", 0) {
+            // The arguments of earlier commands have been discarded.
+            let first_arg = 0;
+            if ahead.is_last_named(b"exec", first_arg) {
                 return Ok(());
             }
             ahead.args.clear();
@@ -402,6 +404,7 @@ impl CommandReader {
         std::mem::replace(&mut self.window, rest)
     }
 
+    /// Moves the parsed commands and their bytes out of the reader.
     fn take_batch(&mut self) -> CommandBatch {
         let mut batch = CommandBatch {
             file: self.name.clone(),
@@ -439,6 +442,7 @@ impl CommandReader {
             self.args.truncate(first_arg);
             self.multi = None;
         } else {
+            // The selected database is a part of the replication position.
             if count == 2 && self.is_last_named(b"select", first_arg) {
                 let number = self.args.last().and_then(|span| parse_u64(&self.window[span.range()]));
                 let db = number.and_then(|number| u16::try_from(number).ok()).unwrap_or(0);

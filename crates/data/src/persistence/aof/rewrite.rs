@@ -214,6 +214,7 @@ impl CommandSink {
         self.flush_if_full()
     }
 
+    /// Writes a SET command for a string in any encoding.
     fn write_string(&mut self, key: &[u8], entry: EntryRef<'_>) {
         self.begin_command(3);
         self.arg(b"SET");
@@ -223,8 +224,13 @@ impl CommandSink {
             Value::Bytes(bytes) => self.arg(bytes),
             Value::Compressed(value) => self.arg(&value.decompress()),
             Value::Object(Object::Blob(blob)) => self.arg(blob),
+            // A snapshot does not copy a long string, but borrows it from the keyspace as a copy-on-write `LentString`.
             value @ Value::Object(_) => match LentString::of(value) {
-                Some(string) => self.arg_of_chunks(string.bytes(), |visit| string.chunks(visit)),
+                Some(string) => {
+                    let len = string.bytes();
+                    self.arg_of_chunks(len, |visit| string.chunks(visit));
+                }
+                // A string has no other encoding. The empty argument would keep the command well-formed.
                 None => self.arg(b""),
             },
         }
@@ -244,7 +250,8 @@ impl CommandSink {
 
     fn write_set(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(set) = SetRef::of(entry) else { return Ok(()) };
-        self.write_in_batches(b"SADD", key, set.len(), 1, set.iter(), CommandSink::element)?;
+        let args_per_member = 1;
+        self.write_in_batches(b"SADD", key, set.len(), args_per_member, set.iter(), CommandSink::element)?;
         if let SetRef::Dict(dict) = set
             && dict.next_expiry().is_some()
         {
@@ -256,7 +263,8 @@ impl CommandSink {
 
     fn write_zset(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(zset) = ZsetRef::of(entry) else { return Ok(()) };
-        self.write_in_batches(b"ZADD", key, zset.len(), 2, zset.iter(), |sink, (member, score)| {
+        let args_per_member = 2;
+        self.write_in_batches(b"ZADD", key, zset.len(), args_per_member, zset.iter(), |sink, (member, score)| {
             sink.arg(crate::base::number::format_f64(score).as_bytes());
             sink.element(member);
         })
@@ -264,7 +272,8 @@ impl CommandSink {
 
     fn write_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(hash) = HashRef::of(entry) else { return Ok(()) };
-        self.write_in_batches(b"HMSET", key, hash.len(), 2, hash.iter(), |sink, field| {
+        let args_per_field = 2;
+        self.write_in_batches(b"HMSET", key, hash.len(), args_per_field, hash.iter(), |sink, field| {
             sink.element(field.name);
             sink.element(field.value);
         })?;
@@ -295,6 +304,7 @@ impl CommandSink {
     /// Writes a Bloom or cuckoo filter as its header chunk, followed by every chunk that is not all zeros.
     fn write_filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(filter) = sketch::read::<T>(entry) else { return Ok(()) };
+        // The header has the cursor 1. The cursor of a data chunk is 1 plus the offset of its end, across all layers.
         self.command(&[command, entry.key(), b"1", &filter.header()]);
         let mut cursor = 1;
         let mut chunk = Vec::new();
@@ -426,6 +436,7 @@ impl CommandSink {
         Ok(first_id)
     }
 
+    /// Adds a dummy message in place of a deleted one that is still pending. `write_stream` removes it again.
     fn write_placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
         self.command(&[b"XADD", key, id.to_string().as_bytes(), b"x", b"y"]);
         self.flush_if_full()
@@ -465,6 +476,7 @@ impl CommandSink {
                 self.flush_if_full()?;
             }
         }
+        // The messages that XNACK has released are pending without a consumer.
         for id in group.given_back() {
             let Some(pending) = group.pending().get(&id) else { continue };
             let id = id.to_string();
@@ -485,10 +497,13 @@ impl CommandSink {
             let maxsize = maxsize.as_bytes();
             self.command(&[b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", maxsize]);
         }
-        for (producer, remembered) in stream.additions.iter().flat_map(|additions| additions.producers(0)) {
-            for (id, entry) in remembered.filter(|(_, entry)| stream.get(*entry).is_some()) {
-                let entry = entry.to_string();
-                self.command(&[b"XIDMPRECORD", key, producer.bytes(), id.bytes(), entry.as_bytes()]);
+        // Records of any age are written.
+        let since = 0;
+        let producers = stream.additions.iter().flat_map(|records| records.producers(since));
+        for (producer, records) in producers {
+            for (idempotency_id, entry_id) in records.filter(|(_, entry_id)| stream.get(*entry_id).is_some()) {
+                let entry_id = entry_id.to_string();
+                self.command(&[b"XIDMPRECORD", key, producer.bytes(), idempotency_id.bytes(), entry_id.as_bytes()]);
                 self.flush_if_full()?;
             }
         }
@@ -501,10 +516,12 @@ impl PieceSink for CommandSink {
         self.written.clone()
     }
 
+    /// Whether the entire serialization of a value of this type is built in memory, as the payload of RESTORE.
     fn serializes_whole(&self, type_: russet_core::released::Type) -> bool {
         matches!(type_.into(), Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
     }
 
+    /// Writes one batch of the snapshot's keys, and calls `after_key` after each key.
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.write_preamble();
         for (db, entry) in piece.iter() {

@@ -1,5 +1,8 @@
 //! The open incremental file of the AOF. It buffers the commands of each event loop iteration (*turn*), adds
 //! timestamps, and recovers from failed writes.
+//!
+//! An *annotation* is a line that begins with `#` and is not replayed. Annotations record the time, the checksum, and
+//! the *position*: the replication ID, offset and database from which a restarted server can resume replication.
 
 use std::io;
 use std::sync::Arc;
@@ -90,6 +93,7 @@ impl Writer {
         self.len - self.synced_len
     }
 
+    /// Records that an fsync was requested for all bytes written so far.
     pub(crate) fn note_sync(&mut self) {
         self.synced_len = self.len;
     }
@@ -110,6 +114,7 @@ impl Writer {
     }
 
     /// Discards the buffered bytes.
+    /// They may have included annotations, so the position and the pinned databases must be annotated again.
     pub fn forget_pending(&mut self) {
         self.pending = Vec::new();
         self.has_noted_pinned = false;

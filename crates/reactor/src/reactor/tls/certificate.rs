@@ -162,6 +162,7 @@ pub(super) struct Extension<'a> {
 }
 
 impl<'a> TbsCertificate<'a> {
+    /// Decodes the first extension of type `T`. `Ok(None)` if the certificate has none.
     pub(super) fn extension<T: Decode<'a> + AssociatedOid>(&self) -> Result<Option<T>, T::Error> {
         let found = self.extensions.iter().flatten().find(|extension| extension.id.value() == T::OID.as_bytes());
         found.map(|extension| T::from_der(extension.value.as_bytes())).transpose()

@@ -75,7 +75,8 @@ impl ChainCertificate {
         self.subject == self.issuer
     }
 
-    /// Whether this is a CA that may sign certificates. Version 1 has no field for that, and counts if it is self-issued.
+    /// Whether this is a CA that may sign certificates. Version 1 has no field for that, and counts if it is
+    /// self-issued.
     pub(super) fn is_authority(&self) -> bool {
         let is_ca = self.extensions.is_ca() || self.is_version_1_root();
         is_ca && self.extensions.allows_any_key_usage(KEY_CERT_SIGN)
@@ -103,6 +104,7 @@ impl ChainCertificate {
         }
     }
 
+    /// Whether the key of `issuer` verifies the signature. Several of `algorithms` may fit, one for each type of key.
     pub(super) fn is_signed_by(&self, issuer: &ChainCertificate, algorithms: Algorithms) -> bool {
         let Ok(key) = RawPublicKeyEntity::try_from(&issuer.public_key) else { return false };
         let mut fitting = algorithms.iter().filter(|algorithm| self.uses_algorithm(**algorithm));
@@ -124,6 +126,7 @@ impl ChainCertificate {
     }
 }
 
+/// The first common name, escaped and shortened for the log.
 fn describe_name(name: &DirectoryName) -> String {
     let common_names = name.values(COMMON_NAME).unwrap_or_default();
     let Some(common_name) = common_names.first() else { return "without a CN".to_owned() };

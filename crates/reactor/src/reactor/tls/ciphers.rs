@@ -20,6 +20,7 @@ const TLS13_SUITES: [(&str, SupportedCipherSuite); 3] = [
     ("TLS_AES_128_GCM_SHA256", ring::cipher_suite::TLS13_AES_128_GCM_SHA256),
 ];
 
+/// The versions that `tls-protocols` names. An empty list selects TLS 1.2 and 1.3.
 pub(super) fn parse_protocols(words: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
     for word in words.split_ascii_whitespace() {

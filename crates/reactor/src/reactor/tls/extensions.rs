@@ -30,7 +30,8 @@ const OCSP_NO_CHECK: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.
 const IP_RESOURCES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.7");
 const AS_RESOURCES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.8");
 
-/// Extensions that have no effect even if they are critical. Like Redis, Russet requires no policy and checks no revocation.
+/// Extensions that have no effect even if they are critical. Like Redis, Russet requires no policy and checks no
+/// revocation.
 const WITHOUT_EFFECT: [ObjectIdentifier; 6] = [
     ID_CE_CERTIFICATE_POLICIES,
     ID_CE_POLICY_CONSTRAINTS,
@@ -51,7 +52,8 @@ pub(super) struct Extensions {
     pub(super) name_constraints: Option<NameConstraints>,
     /// Whether a critical extension lists IP address blocks or AS numbers (RFC 3779).
     pub(super) has_critical_resources: bool,
-    /// The identifier of an extension that is malformed, repeated, or critical and unknown. It invalidates the certificate.
+    /// The identifier of an extension that is malformed, repeated, or critical and unknown. It invalidates the
+    /// certificate.
     pub(super) unusable: Option<String>,
 }
 
@@ -86,6 +88,7 @@ impl Extensions {
         self.basic_constraints.is_some_and(|constraints| constraints.is_ca)
     }
 
+    /// Whether `keyUsage` has at least one of `bits`. A certificate without that extension allows every usage.
     pub(super) fn allows_any_key_usage(&self, bits: u8) -> bool {
         self.key_usage.is_none_or(|usage| usage & bits != 0)
     }
@@ -121,6 +124,7 @@ fn set_once<T>(field: &mut Option<T>, parsed: Option<T>) -> bool {
     true
 }
 
+/// A path length above 255 counts as 255.
 fn parse_basic_constraints(value: &[u8]) -> Option<BasicConstraints> {
     let encoded = EncodedBasicConstraints::from_der(value).ok()?;
     let path_length = encoded.path_length.map(|length| match length.as_bytes() {

@@ -97,6 +97,7 @@ impl<'a> TlsSettings<'a> {
     }
 
     /// Builds the inbound and outbound TLS configurations, and the certificates for INFO.
+    /// `times` is the result of `file_times`.
     fn build_all(&self, times: Vec<Option<SystemTime>>) -> Result<Configured, String> {
         let server = self.server_identity()?;
         let client = self.client_identity()?;
@@ -133,6 +134,7 @@ impl<'a> TlsSettings<'a> {
         }
     }
 
+    /// Reads the server's certificate chain and key. Also fails if peers must be verified, but no CA is configured.
     fn server_identity(&self) -> Result<CertifiedKey, String> {
         let config = self.config;
         if config.tls_cert_file.is_empty() {
@@ -169,6 +171,7 @@ impl<'a> TlsSettings<'a> {
         Verifier { trusted: self.trusted.clone(), algorithms, peer, expected_names }
     }
 
+    /// The configuration for outgoing connections that present `identity`, if any, and verify the server as `peer`.
     fn client_with(&self, identity: Option<CertifiedKey>, peer: Peer) -> Result<Arc<ClientConfig>, String> {
         let names = expected_names(&self.config.tls_expected_peer_name.display())?;
         let verifier = self.verifier(peer, names);
@@ -202,6 +205,7 @@ impl<'a> TlsSettings<'a> {
         Ok(Arc::new(bus))
     }
 
+    /// The configuration for incoming connections. `auth_clients` decides whether clients need a certificate.
     fn server_with(&self, identity: CertifiedKey, auth_clients: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
         let config = self.config;
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
@@ -324,6 +328,7 @@ fn content_of(path: &str) -> Result<Vec<u8>, String> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err("it is larger than 1 MiB".to_owned());
     }
+    // Strip a UTF-8 byte-order mark, and reject a file in UTF-16.
     Ok(without_mark(&content)?.to_vec())
 }
 
@@ -365,6 +370,7 @@ impl<'a> IdentityFiles<'a> {
         }
     }
 
+    /// Reads the chain and the private key, and checks that the key belongs to the first certificate.
     fn read(&self, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
         let chain = self.read_chain()?;
         let path = self.key.display();

@@ -100,6 +100,7 @@ fn strip_domain<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
     suffix.eq_ignore_ascii_case(domain).then_some(prefix)
 }
 
+/// Whether `address` matches `base`, which is a mailbox, a host or a domain. None if they cannot be compared.
 fn contains_email(base: &str, address: &str) -> Option<bool> {
     let (mailbox, host) = address.rsplit_once('@')?;
     // A constraint spells an internationalized domain in Punycode, which is not decoded here.
@@ -111,6 +112,7 @@ fn contains_email(base: &str, address: &str) -> Option<bool> {
     Some(is_mailbox_allowed && contains_host(base_host, host))
 }
 
+/// The host in `scheme://user@host:port/path`. None if the URI has no host.
 fn uri_host(uri: &str) -> Option<&str> {
     let (_scheme, rest) = uri.split_once(':')?;
     let authority = rest.strip_prefix("//")?.split(['/', '?', '#']).next()?;
@@ -118,6 +120,7 @@ fn uri_host(uri: &str) -> Option<&str> {
     host_and_port.split(':').next().filter(|host| !host.is_empty())
 }
 
+/// Whether an IPv4 or IPv6 address is in `base`, a network address followed by its mask. None if a length is invalid.
 fn contains_address(base: &[u8], address: &[u8]) -> Option<bool> {
     if !matches!(address.len(), 4 | 16) || !matches!(base.len(), 8 | 32) {
         return None;

@@ -83,6 +83,7 @@ impl GeneralName {
     pub(super) fn parse(name: AnyRef<'_>) -> Option<GeneralName> {
         let Tag::ContextSpecific { number, constructed } = name.tag() else { return None };
         let text = || String::from_utf8_lossy(name.value()).into_owned();
+        // The tag number selects the form of the name (RFC 5280, section 4.2.1.6).
         match number.value() {
             0 => parse_other_name(name),
             // DER does not allow a string in several pieces.
@@ -128,6 +129,7 @@ pub(super) fn elements(parent: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     Some(elements)
 }
 
+/// Parses an `otherName`. An internationalized mailbox counts as an email address. Of any other, only the type is kept.
 fn parse_other_name(name: AnyRef<'_>) -> Option<GeneralName> {
     let [type_id, value] = elements(name)?[..] else { return None };
     if type_id.value() == UTF8_MAILBOX.as_bytes() {
@@ -137,6 +139,7 @@ fn parse_other_name(name: AnyRef<'_>) -> Option<GeneralName> {
     Some(GeneralName::Other { tag_number: 0, type_id: type_id.value().to_vec() })
 }
 
+/// Parses a relative distinguished name. Its attributes are sorted, so that their order does not affect comparisons.
 fn parse_component(set: AnyRef<'_>) -> Option<Vec<Attribute>> {
     let mut attributes = Vec::new();
     for attribute in elements(set)? {
@@ -144,6 +147,7 @@ fn parse_component(set: AnyRef<'_>) -> Option<Vec<Attribute>> {
         let text = parse_text(value);
         let normalized = match &text {
             Some(text) => normalize(text),
+            // The value has a string type, but its encoding is invalid.
             None if matches!(value.tag(), Tag::Utf8String | Tag::BmpString) => return None,
             None => value.value().to_vec(),
         };
@@ -157,6 +161,7 @@ fn parse_component(set: AnyRef<'_>) -> Option<Vec<Attribute>> {
     Some(attributes)
 }
 
+/// Decodes an ASN.1 string. The single-byte types are read as Latin-1, and `BmpString` as big-endian UCS-2.
 fn parse_text(value: AnyRef<'_>) -> Option<String> {
     let bytes = value.value();
     match value.tag() {

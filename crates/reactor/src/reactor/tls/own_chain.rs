@@ -10,6 +10,7 @@ use super::restrictions::Restrictions;
 use super::verifier::Peer;
 use crate::base::log;
 
+/// Checks the server certificate and, if this node connects to others over TLS, its client certificate.
 pub(super) fn warn_if_refused(settings: &TlsSettings<'_>, server: &CertifiedKey, client: Option<&CertifiedKey>) {
     let config = settings.config;
     if let Err(refusal) = check(settings, &server.cert, Peer::Server) {
@@ -26,6 +27,7 @@ pub(super) fn warn_if_refused(settings: &TlsSettings<'_>, server: &CertifiedKey,
     }
 }
 
+/// Verifies `chain` as a node with the same CAs would if this node were its `peer`. No particular name is expected.
 fn check(settings: &TlsSettings<'_>, chain: &[CertificateDer<'_>], peer: Peer) -> Result<(), Refusal> {
     let Some((leaf, intermediates)) = chain.split_first() else { return Ok(()) };
     let now = UnixTime::now();
@@ -33,7 +35,9 @@ fn check(settings: &TlsSettings<'_>, chain: &[CertificateDer<'_>], peer: Peer) -
     // Without links to other nodes, the CA file is only for clients, and need not contain the server's own CA.
     if refusal.is_unknown_issuer() && !has_tls_links(settings) {
         let leaf = ChainCertificate::parse(leaf).ok_or_else(Refusal::malformed_leaf)?;
-        return Restrictions::new(peer.purpose(), now, None).check(&[&leaf]);
+        // Only the leaf's own restrictions, such as its validity and key usage, can be checked.
+        let matched_name = None;
+        return Restrictions::new(peer.purpose(), now, matched_name).check(&[&leaf]);
     }
     Err(refusal)
 }

@@ -1,8 +1,8 @@
 //! Searches for a valid path from a peer's certificate to a trusted one.
 //!
 //! A path consists of the leaf, any number of certificates that the peer sent, and one or more trusted certificates. It
-//! does not end at the first trusted certificate, but continues through that certificate's trusted issuers, so that their
-//! restrictions apply too. One valid path suffices.
+//! does not end at the first trusted certificate, but continues through that certificate's trusted issuers, so that
+//! their restrictions apply too. One valid path suffices.
 
 use super::chain_certificate::{Algorithms, ChainCertificate};
 use super::refusal::{Refusal, Rule};
@@ -28,7 +28,8 @@ struct Search<'a> {
     refusal: Refusal,
 }
 
-/// Checks that a valid path leads from `leaf` to a trusted certificate. `sent` is the rest of the peer's chain, in any order.
+/// Checks that a valid path leads from `leaf` to a trusted certificate. `sent` is the rest of the peer's chain, in any
+/// order.
 pub(super) fn verify(
     trusted: &Trusted,
     leaf: &ChainCertificate,
@@ -36,7 +37,9 @@ pub(super) fn verify(
     algorithms: Algorithms,
     restrictions: Restrictions,
 ) -> Result<(), Refusal> {
-    let refusal = Refusal::new(leaf, 0, Rule::UnknownIssuer(leaf.describe_issuer()));
+    // This reason stands unless the search finds a more specific one.
+    let leaf_depth = 0;
+    let refusal = Refusal::new(leaf, leaf_depth, Rule::UnknownIssuer(leaf.describe_issuer()));
     let path = vec![leaf];
     let mut search =
         Search { trusted, sent, algorithms, restrictions, path, step_count: 0, signature_count: 0, refusal };
@@ -46,7 +49,7 @@ pub(super) fn verify(
 impl<'a> Search<'a> {
     /// Continues a path whose last certificate, `last`, came from the peer.
     fn continue_from_sent(&mut self, last: &'a ChainCertificate) -> bool {
-        for issuer in self.trusted.named(&last.issuer) {
+        for issuer in self.trusted.with_subject(&last.issuer) {
             if !self.push(&issuer.certificate) {
                 return false;
             }
@@ -76,6 +79,7 @@ impl<'a> Search<'a> {
             self.record(refusal);
             return false;
         }
+        // The trusted certificates may include some that are not allowed to sign for others.
         if !last.is_authority {
             let rule = if last.certificate.extensions.is_ca() { Rule::IssuerKeyUsage } else { Rule::NotCa };
             self.record(Refusal::new(&last.certificate, self.path.len() - 1, rule));
@@ -84,7 +88,9 @@ impl<'a> Search<'a> {
         self.continue_from_trusted(last)
     }
 
-    /// Only the configuration decides where the path ends. The peer cannot avoid a restriction by omitting a certificate.
+    /// Extends the path through the trusted issuers of `last`, and checks the restrictions once it is complete.
+    /// Only the configuration decides where the path ends. The peer cannot avoid a restriction by omitting a
+    /// certificate.
     fn continue_from_trusted(&mut self, last: &'a TrustedCertificate) -> bool {
         let issuers = self.trusted.issuers_of(last, self.algorithms);
         if issuers.is_empty() {

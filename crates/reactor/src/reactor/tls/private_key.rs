@@ -51,24 +51,25 @@ fn decrypt(content: &[u8], cipher: &str, pass: &[u8]) -> Result<Vec<u8>, String>
     let (name, digits) = cipher.split_once(',').ok_or_else(unknown)?;
     let iv = from_hex(digits.trim()).ok_or_else(unknown)?;
     let salt = iv.first_chunk::<8>().ok_or_else(unknown)?;
-    let key = stretch(pass, salt);
+    let key = derive_key(pass, salt);
     let opened = match name.trim() {
-        "AES-128-CBC" => open::<Decryptor<Aes128>>(&key[..16], &iv, content),
-        "AES-192-CBC" => open::<Decryptor<Aes192>>(&key[..24], &iv, content),
-        "AES-256-CBC" => open::<Decryptor<Aes256>>(&key, &iv, content),
-        "DES-EDE3-CBC" => open::<Decryptor<TdesEde3>>(&key[..24], &iv, content),
+        "AES-128-CBC" => decrypt_with::<Decryptor<Aes128>>(&key[..16], &iv, content),
+        "AES-192-CBC" => decrypt_with::<Decryptor<Aes192>>(&key[..24], &iv, content),
+        "AES-256-CBC" => decrypt_with::<Decryptor<Aes256>>(&key, &iv, content),
+        "DES-EDE3-CBC" => decrypt_with::<Decryptor<TdesEde3>>(&key[..24], &iv, content),
         _ => return Err(unknown()),
     };
     opened.ok_or_else(|| WRONG_PASS.to_owned())
 }
 
-fn open<C: KeyIvInit + BlockModeDecrypt>(key: &[u8], iv: &[u8], content: &[u8]) -> Option<Vec<u8>> {
+/// Decrypts with the cipher `C`, and removes the padding. None if a length or the padding is invalid.
+fn decrypt_with<C: KeyIvInit + BlockModeDecrypt>(key: &[u8], iv: &[u8], content: &[u8]) -> Option<Vec<u8>> {
     C::new_from_slices(key, iv).ok()?.decrypt_padded_vec::<Pkcs7>(content).ok()
 }
 
 /// Derives the key from a pass phrase. The first half is the digest of the phrase and the salt; the second half is the
 /// digest of the first half, the phrase and the salt.
-fn stretch(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
+fn derive_key(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
     let digest = |before: &[u8]| -> [u8; 16] {
         Md5::new().chain_update(before).chain_update(pass).chain_update(salt).finalize().into()
     };

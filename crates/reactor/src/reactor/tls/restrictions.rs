@@ -58,6 +58,8 @@ impl Restrictions {
         Ok(())
     }
 
+    /// The checks that apply to the leaf and to CAs alike: usable extensions, the validity period, and
+    /// `extendedKeyUsage`.
     fn check_any_certificate(&self, certificate: &ChainCertificate) -> Result<(), Rule> {
         if let Some(id) = &certificate.extensions.unusable {
             return Err(Rule::UnusableExtension(id.clone()));
@@ -80,6 +82,8 @@ impl Restrictions {
         Ok(())
     }
 
+    /// Checks that `keyUsage` and `nsCertType` allow the peer's side of the handshake, and that the leaf has no
+    /// critical extension for IP address blocks or AS numbers (*resources*).
     fn check_leaf(&self, leaf: &ChainCertificate) -> Result<(), Rule> {
         let sufficient_usages = match self.purpose {
             Purpose::Client => DIGITAL_SIGNATURE | KEY_AGREEMENT,
@@ -102,6 +106,7 @@ impl Restrictions {
         Ok(())
     }
 
+    /// Checks the names of the certificates `below`, which begin with the leaf, against the constraints of `ca`.
     fn check_name_constraints(&mut self, ca: &ChainCertificate, below: &[&ChainCertificate]) -> Result<(), Refusal> {
         let Some(constraints) = &ca.extensions.name_constraints else { return Ok(()) };
         for (depth, certificate) in below.iter().enumerate() {
@@ -154,6 +159,7 @@ fn check_issuer(path: &[&ChainCertificate], depth: usize) -> Result<(), Rule> {
     debug_assert!(depth > 0);
     let issuer = path[depth];
     let is_top = depth + 1 == path.len();
+    // Only the top certificate may lack `basicConstraints` and rely on an older mark of a CA, such as `keyCertSign`.
     let is_ca = issuer.extensions.is_ca() || (is_top && issuer.is_implicit_authority());
     if !is_ca {
         return Err(Rule::NotCa);

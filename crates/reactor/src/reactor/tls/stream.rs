@@ -217,6 +217,7 @@ impl TlsStream {
     }
 }
 
+/// Converts a TLS error, and adds a possible cause if the client presented no certificate.
 fn to_io_error(error: Error) -> io::Error {
     match error {
         // A client withholds a certificate whose key none of the offered signature schemes fits.

@@ -1,7 +1,8 @@
 //! The trusted certificates: those in `tls-ca-cert-file` and `tls-ca-cert-dir`, or in the system's store.
 //!
-//! Only a CA among them is trusted to sign for others. A self-signed certificate is also *pinned*: its owner may present
-//! it. Any other certificate grants nothing, but is kept because its restrictions apply to the CAs that it has issued.
+//! Only a CA among them is trusted to sign for others. A self-signed certificate is also *pinned*: its owner may
+//! present it. Any other certificate grants nothing, but is kept because its restrictions apply to the CAs that it has
+//! issued.
 
 use std::fs;
 use std::path::PathBuf;
@@ -77,6 +78,7 @@ impl Trusted {
         Ok(())
     }
 
+    /// Adds the certificates in a directory's files. Unreadable, oversized and malformed files are skipped.
     fn read_directory(&mut self, path: &str) -> Result<(), String> {
         let entries = fs::read_dir(path).map_err(|error| reason(&error))?;
         let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
@@ -100,6 +102,8 @@ impl Trusted {
         Ok(())
     }
 
+    /// Adds a certificate unless it is already present, and decides whether it may sign for others. Fails if it is
+    /// malformed.
     pub(super) fn add(&mut self, source: Source<'_>, der: &CertificateDer<'_>) -> Result<(), rustls::Error> {
         // A hashed directory has each certificate under two names.
         if self.find(der).is_some() {
@@ -109,6 +113,7 @@ impl Trusted {
             Source::File(path) => path,
             Source::SystemStore => "the system's store",
         };
+        // This temporary store only lets rustls validate the encoding and extract the subject.
         let mut store = RootCertStore::empty();
         store.add(der.clone())?;
         if let Some(why) = certificate::unsupported_curve(der) {
@@ -146,12 +151,12 @@ impl Trusted {
         self.certificates.iter().filter(|trusted| trusted.is_authority).map(|trusted| &trusted.certificate.der)
     }
 
-    pub(super) fn named(&self, subject: &DirectoryName) -> impl Iterator<Item = &TrustedCertificate> {
+    pub(super) fn with_subject(&self, subject: &DirectoryName) -> impl Iterator<Item = &TrustedCertificate> {
         self.certificates.iter().filter(move |trusted| trusted.certificate.subject == *subject)
     }
 
-    /// Whether `leaf` is itself trusted and self-signed. It may be a CA: `openssl req -x509` makes one certificate that serves
-    /// as both CA and identity.
+    /// Whether `leaf` is itself trusted and self-signed. It may be a CA: `openssl req -x509` makes one certificate that
+    /// serves as both CA and identity.
     pub(super) fn is_pinned(&self, leaf: &ChainCertificate, algorithms: Algorithms) -> bool {
         self.find(&leaf.der).is_some_and(|trusted| matches!(self.issuers(trusted, algorithms), Issuers::SelfSigned))
     }
@@ -172,6 +177,7 @@ impl Trusted {
         trusted.issuers.get_or_init(|| self.find_issuers(&trusted.certificate, algorithms))
     }
 
+    /// Finds the trusted certificates that issued `certificate`: by signature, or else by name and key identifier.
     fn find_issuers(&self, certificate: &ChainCertificate, algorithms: Algorithms) -> Issuers {
         let by_signature = self.issuers_where(certificate, |issuer| certificate.is_signed_by(issuer, algorithms));
         if let Some(issuers) = by_signature {
@@ -183,7 +189,8 @@ impl Trusted {
         by_key_id.unwrap_or(Issuers::Others(Vec::new()))
     }
 
-    /// The certificates that have the name of the issuer of `certificate`, and satisfy `is_issuer`. None if there are none.
+    /// The certificates that have the name of the issuer of `certificate`, and satisfy `is_issuer`. None if there are
+    /// none.
     fn issuers_where(
         &self,
         certificate: &ChainCertificate,

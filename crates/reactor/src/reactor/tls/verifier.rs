@@ -61,13 +61,16 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<(), Refusal> {
         let leaf = ChainCertificate::parse(leaf).ok_or_else(Refusal::malformed_leaf)?;
-        let refuse = |rule| Refusal::new(&leaf, 0, rule);
+        let leaf_depth = 0;
+        let refuse = |rule| Refusal::new(&leaf, leaf_depth, rule);
         if let Some(remedy) = certificate::unsupported_curve(&leaf.der) {
             return Err(refuse(Rule::UnsupportedCurve(remedy)));
         }
         let name_match = self.match_name(&leaf.der, names);
+        // The name constraints of the CAs also apply to the name that matched.
         let matched_name = name_match.clone().unwrap_or_default();
         let mut restrictions = Restrictions::new(self.peer.purpose(), now, matched_name);
+        // A *pinned* certificate is self-signed and itself among the trusted ones, so it needs no path to a CA.
         if self.trusted.is_pinned(&leaf, self.algorithms.all) {
             restrictions.check(&[&leaf])?;
         } else {
@@ -133,6 +136,7 @@ impl Verifier {
         Err(CertificateError::BadSignature.into())
     }
 
+    /// Checks that the peer holds the key of `leaf`. Only the key is passed to rustls, so that version 1 is accepted.
     fn check_tls13_signature(
         &self,
         message: &[u8],

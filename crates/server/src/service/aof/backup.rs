@@ -12,6 +12,9 @@
 //! | `Sealing` | `Sealed` | the incremental files are pinned, and the manifest is written |
 //! | `Pending` to `Sealing` | `Failed` | a step fails, the AOF is disabled, or BACKUP ABORT |
 //! | `Sealed`, `Failed` | `Idle` | BACKUP CLEANUP, or a sealed backup reaches `backup-sealed-ttl` |
+//!
+//! The job executes requests (`Order`) in sequence, so the count of requests sent so far (`Aof::orders`) identifies the
+//! latest one. `Trust::Good` means that the AOF has no unresolved disk error.
 
 use std::path::{Path, PathBuf};
 
@@ -89,6 +92,7 @@ pub(crate) fn begin_pending(server: &mut Server) {
         return;
     }
     let persistence = &server.persistence;
+    // An open propagation unit is a transaction, which a switch of files would split.
     let is_busy = !snapshot::is_free(server)
         || persistence.loading.is_some()
         || persistence.aof.is_rewriting()
@@ -104,6 +108,7 @@ pub(crate) fn begin_pending(server: &mut Server) {
     }
     let aof = &server.persistence.aof;
     let turns_on = aof.state == AofState::Off;
+    // The AOF's files are removed after the backup only if none existed before it.
     let removes_aof = turns_on && aof.manifest.is_empty() && aof.manifest.history.is_empty();
     let backup = &mut server.persistence.backup;
     backup.turned_on_aof = turns_on;
@@ -150,6 +155,7 @@ fn pin(persistence: &mut Persistence, host: &dyn Host, mut names: Vec<Vec<u8>>, 
         path: backup_names.path(&backup_names.manifest()),
         text: manifest.emit(),
     });
+    // Remember the request's number and its files until the result arrives.
     backup.pin += 1;
     backup.pinning = names;
     aof.send(Order::Pin(Box::new(Pin { number: backup.pin, links, manifest, dir: backup.dir.clone() })));
@@ -183,6 +189,7 @@ pub(super) fn pinned(
             backup.sealed = now.mono;
             log::notice(&format!("BACKUP: sealed backup in {}", cx.config.backupdirname.display()));
         }
+        // The job refused to link the files, because an earlier disk error may have left them incomplete.
         (BackupState::Sealing, Err(PinFailure::Distrust)) => return Err(Failure::UNSYNCED),
         (BackupState::Sealing, Err(PinFailure::Link)) => {
             return Err(Failure { reply: "Can't pin the INCR AOF for the backup", why: "failed to pin INCR AOF" });
@@ -243,8 +250,10 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     if is_temporary(server) {
         aof::write_and_sync(server);
     } else {
-        let rotation = rewrite::open_incremental(server, false);
+        let is_temp = false;
+        let rotation = rewrite::open_incremental(server, is_temp);
         if rotation.is_err() {
+            // The current file stays in use, so clear its end offset. The size argument affects only the unused result.
             server.persistence.aof.manifest.reopen_last_incremental(0);
             fail(server, "failed to rotate the live AOF");
             return Err(CommandError::err("Can't rotate the live AOF after sealing the backup"));
@@ -303,6 +312,7 @@ pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>
     }
     log::warning(&format!("BACKUP: failed: {why}"));
     if server.persistence.backup.state == BackupState::Sealing {
+        // The client of BACKUP SEAL waits for the pin request, which `pin_orders` identifies.
         refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {reply}"));
     }
     if server.persistence.backup.state == BackupState::Pending && !server.persistence.aof.rewrite_scheduled {

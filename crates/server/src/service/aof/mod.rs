@@ -24,6 +24,10 @@
 //! | `Good`, `WriteFailed` | `Lost` | an fsync, a manifest update or the background job fails (`mark_untrusted`) |
 //! | `Lost` | `Good` | a rewrite has replaced all files |
 //! | any | `Good` | the AOF is disabled |
+//!
+//! The background job executes requests (`Order`) in sequence. `epoch::end` ends the current epoch, which moves its
+//! commands to the writer's buffer. `Propagation::ended_at` is the offset up to which that has happened.
+//! `unsynced::drop_unacknowledged` disconnects the clients whose held replies depend on writes that may be lost.
 
 pub mod backup;
 pub mod rewrite;
@@ -142,6 +146,8 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     let other_bytes = closed_files.filter_map(|file| disk.size(&names.path(&file.name)).ok()).sum();
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
+    // If the loaded file ends with a replication position, the writer must revoke or replace it before it appends
+    // commands.
     if aof.tells_position {
         writer.note_unknown_position();
     }
@@ -181,9 +187,13 @@ fn create_empty_base(
         has_arrays: false,
         pinned: Default::default(),
     };
+    // No manifest is being written yet, so the base can use that temporary name.
     let temp = names.path(&names.temp_manifest());
-    let file = FileSink::new(disk.clone(), &temp, &path, false, server.host.breathe());
-    let options = snapshot::rdb_options(server, size, true);
+    let syncs_incrementally = false;
+    let yield_cpu = server.host.breathe();
+    let file = FileSink::new(disk.clone(), &temp, &path, syncs_incrementally, yield_cpu);
+    let is_aof_base = true;
+    let options = snapshot::rdb_options(server, size, is_aof_base);
     RdbWriter::new(options, checksum.sink(file)).finish()?;
     Ok(())
 }
@@ -242,6 +252,7 @@ pub fn wait_for_quick_sync(server: &mut Server) -> bool {
         }
         server.host.wait_for_jobs_at_most(wait_us - waited_us);
     }
+    // The fsync was fast, so the backoff period returns to its minimum.
     server.persistence.aof.sync_wait_pause_us = 0;
     settle(server);
     true
@@ -370,7 +381,10 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
     let may_sync = is_healthy(aof) && aof.unsynced && aof.syncing_since.is_none();
     let is_due = match cx.config.appendfsync {
         AppendFsync::No => false,
-        AppendFsync::Always => aof.gathers_until(waiting_clients).is_none_or(|until| now >= until),
+        AppendFsync::Always => {
+            let group_commit_deadline = aof.gathers_until(waiting_clients);
+            group_commit_deadline.is_none_or(|deadline| now >= deadline)
+        }
         AppendFsync::EverySec => now.since(aof.last_sync) >= SECOND_US,
     };
     if !may_sync || !is_due {
@@ -403,6 +417,8 @@ fn request_sync(cx: &mut PersistenceContext<'_>) {
 }
 
 /// Handles the results of the background job.
+/// These are disk errors, installed rewrites, a backup's hard links (*pins*), and completed fsyncs. Also releases the
+/// durable epochs, and wakes the clients whose requests the job has executed.
 pub fn settle(server: &mut Server) {
     let Some(background) = &server.persistence.aof.background else { return };
     if background.is_gone() {
@@ -491,6 +507,7 @@ fn replace_background(server: &mut Server) {
     if let Err(error) = start_background(&mut server.persistence, &mut *server.host) {
         log::warning(&format!("Cannot restart the AOF background thread: {}", reason(&error)));
     }
+    // Fail the rewrite that the job was installing, if any.
     rewrite::committed(server, Err(why.clone()));
     mark_untrusted(server, why.clone());
     follow(server);
@@ -531,6 +548,7 @@ fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Pro
         && let Some(writer) = &mut aof.writer
     {
         writer.note(epoch::position(replication, propagation.selected()));
+        // The recorded offset accounts for any earlier difference between the AOF's commands and the master's stream.
         replication.has_diverged = false;
     }
 }
@@ -683,6 +701,7 @@ pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     // The job may have finished already, but only `settle` learns whether the sync succeeded.
     aof.turning_off = aof.background.as_ref().map(Background::sent);
     follow(server);
+    // Clients that are blocked in WAITAOF get an error.
     for (offset, id) in std::mem::take(&mut server.waiters.fsync) {
         wake_synced(server, offset, id, Some(WAITAOF_OFF));
     }

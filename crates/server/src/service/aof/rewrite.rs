@@ -14,6 +14,9 @@
 //!
 //! After a failure, another rewrite is scheduled only if the AOF has no valid files. `aof::follow` is called after
 //! changes that affect whether writes are propagated or replies are held.
+//!
+//! An `Order` is a request to the AOF's background job. An *epoch* numbers an event loop iteration that writes, and is
+//! *released* once its replies may be sent. `Trust::Lost` means that the files may lack writes after a disk error.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -108,6 +111,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
 /// Begins a rewrite, and logs any failure. No snapshot may be running.
 pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     server.persistence.aof.rewrite_scheduled = false;
+    // This attempt uses up the fsync of `aof::sync_ahead_of_rewrite`, so the next rewrite needs its own.
     server.ext_mut().is_aof_synced_ahead = false;
     let result = try_begin(server);
     if let Err(why) = &result {
@@ -119,6 +123,7 @@ pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
 
 /// Directs further commands to a new incremental file, if the AOF is enabled, and starts to write the new base.
 fn try_begin(server: &mut Server) -> Result<(), String> {
+    // The claim fails if another server writes to the same files.
     snapshot::claim(&mut PersistenceContext::of(server), Written::Aof)?;
     aof::prepare(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
     // Commands written so far are part of the base, so they must not be written to the file that follows it.
@@ -153,16 +158,19 @@ fn start_base(server: &mut Server, incremental_is_temp: bool) -> Result<(), Stri
     server.persistence.saves_begun += 1;
     let process = server.identity.process_id;
     let number = server.persistence.saves_begun;
+    // The base includes the slots that are being imported (*arrivals*), because later commands continue those imports.
     let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let names = &server.persistence.aof.names;
     let temp_base = disk.absolute(&names.path(&names.temp_base(process, number)));
     let syncs_incrementally = server.config.aof_rewrite_incremental_fsync;
-    let breathe = server.host.breathe();
+    let yield_cpu = server.host.breathe();
     let checksum = SharedChecksum::default();
-    let file = checksum.sink(FileSink::new(disk, &temp_base, &temp_base, syncs_incrementally, breathe));
+    // The sink's temporary and final paths are the same, because only `commit` gives the base its final name.
+    let file = checksum.sink(FileSink::new(disk, &temp_base, &temp_base, syncs_incrementally, yield_cpu));
     let sink: Box<dyn PieceSink> = if base_is_rdb {
-        let mut options = snapshot::rdb_options(server, size.clone(), true);
+        let is_aof_base = true;
+        let mut options = snapshot::rdb_options(server, size.clone(), is_aof_base);
         options.arrivals = import::arrivals(server);
         let cx = &mut PersistenceContext::of(server);
         workers::for_writer(cx, RdbWriter::new(options, file), Purpose::AofRewrite, Urgency::Low)
@@ -200,7 +208,9 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     log::notice(&format!("Creating AOF incr file {} on background rewrite", text(&name)));
     let file = disk.create(&aof.names.path(&name))?;
     let checksum = aof.writer.as_ref().map(|old| old.checksum().next_file()).unwrap_or_default();
-    let old = aof.writer.replace(Writer::with_checksum(file, 0, checksum));
+    let file_len = 0;
+    let old = aof.writer.replace(Writer::with_checksum(file, file_len, checksum));
+    // The first command in the new file must be preceded by a SELECT.
     server.propagation.forget_selected();
     if is_temp {
         return Ok(());
@@ -209,6 +219,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     // The old file is fsynced before the manifest lists its successor, because a restart accepts a torn tail only in
     // the last file.
     if let Some(old) = old {
+        // `other_bytes` is the size of all files except the open one.
         aof.other_bytes += old.len();
         aof.send(Order::Sync {
             file: old.file().clone(),
@@ -231,6 +242,7 @@ pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: Sn
     let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return Ok(()) };
     let aof = &mut cx.persistence.aof;
     aof.last_rewrite_seconds = (cx.now.mono.since(rewrite.started) / 1_000_000) as i64;
+    // Record the peak memory of the snapshot's copies.
     aof.last_copied = running.copied_peak;
     let has_moved = parent(&rewrite.temp_base) != cx.host.disk().absolute(aof.names.dir());
     let end = if has_moved { SnapshotEnd::Failed("the working directory has changed".to_owned()) } else { end };
@@ -305,6 +317,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
+    // The base is now the only file besides the open one.
     aof.other_bytes = base_bytes;
     aof.last_rewrite_ok = true;
     aof.rewrites += 1;
@@ -313,6 +326,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     if aof.state != AofState::Off
         && let Some(writer) = &mut aof.writer
     {
+        // The open file's checksum also covers the files before it, which the new base has replaced.
         writer.rebase(&rewrite.checksum.lock());
         debug_assert!(rewrite.epoch <= server.propagation.ended_epoch(), "a base file holds only ended epochs");
         resume_on_new_base(aof, &rewrite, server.now);
@@ -383,6 +397,7 @@ fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host) {
     // Unlink immediately, because the next rewrite creates a file with the same name. If unlinking fails, the next
     // rewrite truncates the file.
     if let Ok(content) = disk.unlink(&aof.names.path(&name)) {
+        // Freeing the file's blocks can be slow, so it happens in the background.
         aof.send(Order::Free(content));
     }
 }
