@@ -39,6 +39,7 @@ pub fn cron(server: &mut Server) {
         // The feeds are dropped, so their scans start over if hints are wanted again.
         return;
     }
+    // A link is requested through the stream, which must not grow during a pause or an unfinished script.
     let may_propagate = server.pause.until.is_none() && server.scripting.parked.is_none();
     let mut ready = Vec::new();
     feeds.retain(|id, _| server.replication.replicas.get(*id).is_some());
@@ -105,11 +106,12 @@ fn is_wanted(server: &Server) -> bool {
         && eviction_policy(server).is_some_and(|policy| reads_bits(policy.order))
 }
 
+/// Whether the replica has finished its sync, and has announced support for access hints.
 fn takes_hints(replica: &Replica) -> bool {
     replica.is_online() && replica.capa_access_hints()
 }
 
-/// Returns whether there was anything to send.
+/// Sends the scan's next batch on the acknowledgement link `link`. Returns whether a batch was sent.
 fn send_batch(server: &mut Server, scan: &mut AccessScan, link: ClientId) -> bool {
     let Some(batch) = scan.next_batch(&server.keyspace) else { return false };
     let Some(client) = server.clients.get_mut(link) else { return false };

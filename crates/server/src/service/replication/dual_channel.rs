@@ -6,6 +6,10 @@
 //! | the reply to the replica's PSYNC | `+RDBCHANNELSYNC client` | `+DUALCHANNELSYNC` |
 //! | the second connection sends | `PSYNC ? -1` | `SYNC`, answered with `$ENDOFF:offset replid db client` |
 //! | the first connection gets the stream | as soon as the snapshot begins | when it sends PSYNC |
+//!
+//! The first connection is in `Stage::Apart` while it waits for Redis's second one, and in `Stage::Parallel` while it
+//! gets the stream during the snapshot. `Channel::Snapshot` marks the second connection, and holds the client ID of the
+//! first once that is known. A `Place` retains the log from an offset, for a replica that is expected to request it.
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -14,6 +18,7 @@ use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};
 use crate::server::ClientId;
+use crate::service::replication::DISCARD_OUTPUT;
 use crate::service::replication::ReplicationContext;
 
 use super::master;
@@ -21,7 +26,8 @@ use super::master;
 const SECOND_US: u64 = 1_000_000;
 
 /// The reply to a replica that needs a snapshot and can receive it on a second connection. None if this connection
-/// carries both the snapshot and the stream.
+/// carries both the snapshot and the stream. With a reply, this connection's stage changes so that it waits for the
+/// second one.
 pub(crate) fn offer(cx: &mut ReplicationContext<'_>, client: u64) -> Option<String> {
     let config = cx.config;
     let replica = cx.replication.replicas.get_mut(client)?;
@@ -134,6 +140,6 @@ pub(crate) fn handle_disconnect(cx: &mut ReplicationContext<'_>, client: u64, go
     };
     if let Some(other) = partner {
         log::warning("Background RDB transfer error: one of the replica's two connections was closed");
-        cx.clients.close(cx.actions, ClientId(other), false);
+        cx.clients.close(cx.actions, ClientId(other), DISCARD_OUTPUT);
     }
 }

@@ -36,9 +36,12 @@ pub fn begin(server: &mut Server, target: Option<Target>, timeout_ms: u64, is_fo
     let until = deadline_after(server, timeout_us);
     server.replication.failover = Failover::WaitingForSync { target, until, timeout_us, is_forced };
     log::notice(&format!("FAILOVER requested to {}.", server.replication.failover.target_name()));
-    server.pause(PauseCause::Failover, MonoTime(u64::MAX), true);
+    let indefinitely = MonoTime(u64::MAX);
+    let writes_only = true;
+    server.pause(PauseCause::Failover, indefinitely, writes_only);
 }
 
+/// The time at which a timeout expires. None for 0, which means no timeout.
 fn deadline_after(server: &Server, timeout_us: u64) -> Option<MonoTime> {
     (timeout_us > 0).then(|| server.now.mono.plus_us(timeout_us))
 }
@@ -77,7 +80,9 @@ fn promote_if_synced(server: &mut Server) {
     master::request_final_acks(server);
     let synced = candidates(server).find(|candidate| {
         let is_requested = target.as_ref().is_none_or(|target| candidate.address == *target);
-        is_requested && server.replication.is_all(candidate.ack_offset) && server.is_all_committed()
+        let has_whole_log = server.replication.is_all(candidate.ack_offset);
+        // With synchronous replication, no write may still be waiting for the in-sync set either.
+        is_requested && has_whole_log && server.is_all_committed()
     });
     if let Some(Candidate { address, .. }) = synced {
         log::notice(&format!("Failover target {address} is synced, failing over."));
@@ -129,7 +134,8 @@ fn start_promotion(server: &mut Server, target: Target, timeout_us: u64) {
     replica::connect_if_due(server);
 }
 
-/// Checks the target's reply to PSYNC.
+/// Follows the handshake with the target: records that PSYNC was sent, and completes the failover once the target has
+/// accepted it with a partial or a full resync.
 pub(crate) fn note_answer(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
     let Failover::InProgress { was_asked, .. } = &mut replication.failover else { return };
     let Some(master) = &replication.master else { return };

@@ -7,6 +7,9 @@
 //! 4. `loaded` adopts the master's replication history.
 //!
 //! `abandon` cleans up if the sync is interrupted at any step.
+//!
+//! A snapshot's *head* is what is known when its first key is reached: the AUX fields, and whether it has any keys.
+//! `Master::incoming` is the state of the sync in progress.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -80,11 +83,13 @@ impl SnapshotSource {
             return Ok(());
         }
         log::notice("MASTER <-> REPLICA sync: Checking the snapshot before it replaces the old data");
+        // The items, including AUX fields and database selections, are decoded only to find errors.
         loader.tell_all();
         while loader.next_item()?.is_some() {}
         Ok(())
     }
 
+    /// Reads the next item. A streamed snapshot fails if bytes remain after the end of its RDB data.
     fn read(&mut self) -> Loaded {
         match self.source.next() {
             // The RDB data may end before the transfer does: only the master's EOF mark or length delimits it.
@@ -101,6 +106,7 @@ impl SnapshotSource {
 }
 
 impl LoadSource for SnapshotSource {
+    /// Returns the snapshot's head first, so that the caller can refuse the snapshot, and then its items in order.
     fn next(&mut self) -> Loaded {
         if self.has_begun {
             return self.read.pop_front().unwrap_or_else(|| self.read());
@@ -111,6 +117,7 @@ impl LoadSource for SnapshotSource {
             let loaded = self.read();
             let has_keys = match &loaded {
                 Loaded::Failed(_) => return loaded,
+                // These items do not show yet whether keys follow. An `Arrival` describes a slot import in progress.
                 Loaded::Function(_) | Loaded::Catalog(_) | Loaded::Arrival(..) => None,
                 Loaded::End(_) => Some(false),
                 _ => Some(true),
@@ -134,6 +141,7 @@ impl LoadSource for SnapshotSource {
         self.source.used_mem()
     }
 
+    /// Whether the whole snapshot has been received, so that reading cannot wait for the master.
     fn is_ready(&self) -> bool {
         self.completeness.as_ref().is_none_or(Completeness::is_whole)
     }
@@ -302,6 +310,7 @@ fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64
         fail(server, &error);
         return;
     }
+    // With `swapdb`, the snapshot is loaded into separate databases, which clients cannot see yet.
     if keeps_old && let Some(state) = &mut server.persistence.loading {
         state.aside = Some(LoadedAside {
             dbs: server.keyspace.aside(),
@@ -361,6 +370,7 @@ fn fail(server: &mut Server, error: &LoadError) {
 /// Closes the AOF and disconnects this server's replicas, because neither can continue with data from a different
 /// replication history.
 fn close_aof_and_replicas(server: &mut Server) {
+    // This node leaves the in-sync set and resets its fsynced offset, because both refer to the old data.
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
     aof::backup::fail(server, "the dataset was replaced by a full sync");
@@ -371,14 +381,19 @@ fn close_aof_and_replicas(server: &mut Server) {
     master::disconnect_all(&mut ReplicationContext::of(server));
 }
 
+/// Deletes all keys, search indexes and functions, and notifies the clients that this affects.
 fn flush_dataset(server: &mut Server) {
-    server.keyspace.flush(None, true);
+    let all_databases = None;
+    let is_lazy = true;
+    server.keyspace.flush(all_databases, is_lazy);
     server.keyspace.clear_catalog();
     script_libraries::flush_libraries(&mut server.scripting, &mut server.keyspace, Freeing::Async);
     deliver::after_command(server);
 }
 
-/// Handles the end of loading a snapshot.
+/// Handles the end of loading a snapshot. On success, this replica adopts the master's replication ID and offset,
+/// restarts its AOF if `appendonly` is set, and continues with the stream. On failure, it drops the partially loaded
+/// data and closes the link.
 pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>) {
     let report = match result {
         Ok(report) => report,
@@ -399,6 +414,7 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     close_aof_and_replicas(server);
     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
     server.replication.replid.clone_from(&incoming.replid);
+    // Clear `replid2`: the new data do not continue any earlier history of this server.
     server.replication.forget_second();
     server.replication.log = Log::at(incoming.offset);
     server.propagation.slot_changes.clear();
@@ -438,7 +454,7 @@ pub(crate) fn abandon(server: &mut Server) {
     if let Destination::File(file) = incoming.destination {
         discard(&mut server.replication, &mut *server.host, file);
     }
-    // A partially loaded data set must not overwrite the AOF of the old data.
+    // A partially loaded data set must not overwrite the AOF of the old data. Otherwise `appendonly` applies again.
     if !server.replication.is_incomplete {
         aof::follow_directive(server);
     }
@@ -455,6 +471,7 @@ fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) ->
         discard(cx.replication, cx.host, file);
         return false;
     }
+    // The claim fails if another server uses the same RDB file.
     let claimant = Claimant { disk: &*disk, config: cx.config, process_id: cx.identity.process_id };
     let claimed = cx.persistence.claims.claim(Written::Rdb, claimant);
     if claimed.is_err() {

@@ -37,7 +37,9 @@ pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
 pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     let now = cx.now.mono;
     let end = cx.replication.offset();
-    let is_all_logged = cx.propagation.offset() == cx.propagation.ended_at();
+    // Propagated writes enter the replication log only at the end of their turn.
+    let offset_after_last_turn = cx.propagation.ended_at();
+    let is_all_logged = cx.propagation.offset() == offset_after_last_turn;
     let is_written = cx.clients.get(id).is_some_and(|client| client.out.is_empty());
     let Some(replica) = cx.replication.replicas.get_mut(id.0) else { return false };
     let has_all = is_all_logged && is_written && replica.is_online() && replica.cursor == end;

@@ -12,6 +12,9 @@
 //! | `None` | the master has keys, and may never have had this replica's data | `Waived` |
 //! | `Until` | the period expires | `Waived`, with a safety copy |
 //! | any | a sync completes | `None` |
+//!
+//! In its handshake the replica announces `Offers`: whether it refuses an empty master (`keeps_data`), and whether it
+//! can replace a master that has lost all data (`replaces_empty`) or its latest writes (`replaces_stale`).
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -71,6 +74,7 @@ pub fn check_psync(
             return Err(CommandError::coded("MASTERDOWN A failover is in progress"));
         }
         if let Some(node_id) = &node_id {
+            // Record that this replica gives the master no reason to yield.
             cluster.note_compared(node_id);
         }
     }
@@ -86,6 +90,7 @@ pub fn check_psync(
 fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
     let LastRun::Crashed { replid: last_replid, .. } = &cx.persistence.last_run else { return false };
     let Some(offset) = offset else { return false };
+    // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
     let is_beyond_loaded_data = offset.0 as i64 >= cx.replication.second_repl_offset;
     if cx.persistence.last_run.former_master().is_some() {
         // Compare only the offsets: the replication ID may have changed any number of times since the loaded snapshot
@@ -106,7 +111,8 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
     replid == last_replid && is_rdb_from_before_rename
 }
 
-/// The capabilities that this replica announces in its handshake.
+/// The capabilities that this replica announces in its handshake. It refuses an empty master only if its data came from
+/// that master (`is_trusted_with_data`).
 pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
     let protects = cx.config.replica_refuse_empty_master && has_keys(cx.keyspace);
     let Some(master) = &cx.replication.master else { return Offers::default() };
@@ -153,6 +159,8 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
     }
     let Some(master) = &cx.replication.master else { return Ok(()) };
     let replid = &cx.replication.replid;
+    // A Russet master that started empty lists its replication IDs in this field. Without the field, only a snapshot
+    // without keys shows a loss.
     let has_lost_all = match head.aux.iter().find(|(name, _)| name == BEGAN_EMPTY.as_bytes()) {
         None => !head.has_keys,
         Some((_, names)) => {

@@ -8,6 +8,11 @@
 //! | `Waiting` | a suitable snapshot begins | `Snapshot` |
 //! | `Snapshot` | the last byte is queued | `Loading`; `Online` if the snapshot's length was sent |
 //! | `Loading`, `Parallel` | the replica acknowledges | `Online` |
+//!
+//! A replica's `cursor` is the next offset to send to it. Its *send window* limits how far that may be ahead of its
+//! acknowledgements. `Replication::places` holds the offsets from which the log is retained for disconnected replicas.
+//! `Sharing` is the snapshot that replicas are receiving: its `spool` buffers the bytes, and `is_whole` is set once all
+//! of them have been produced.
 
 mod shared_snapshot;
 
@@ -34,6 +39,7 @@ use crate::resp::Output;
 use crate::server::client::wake::unblock_client;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
+use crate::service::replication::DISCARD_OUTPUT;
 use crate::service::replication::ReplicationContext;
 
 use super::{dual_channel, older_replicas, retention, spill};
@@ -79,7 +85,7 @@ pub(crate) fn name_of(replication: &Replication, clients: &Clients, client: u64)
 }
 
 /// PSYNC: the client at `index` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
-/// to send now, after which the caller routes `Event::ReplicaOnline`.
+/// to send now, after which the caller routes `Event::ReplicaOnline`. Starts the replication log if there is none.
 pub fn begin_stream(
     server: &mut Server,
     index: ClientIndex,
@@ -88,9 +94,10 @@ pub fn begin_stream(
 ) -> Option<String> {
     let client = server.clients.at(index)?.id.0;
     let now = server.now.mono;
-    activate(server);
+    history::activate(server);
     // The log offset must include this turn's writes.
     aof::write_now(server);
+    // Record the features that the replica's version lacks.
     older_replicas::admit(server, client);
     // The log beyond the backlog is guaranteed only to replicas for which it was retained.
     let backlog = server.config.repl_backlog_size as u64;
@@ -179,13 +186,15 @@ fn begin_full_sync(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> 
 /// SYNC: the client at `index` gets a snapshot, and then the stream.
 pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
     let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return };
-    activate(server);
+    history::activate(server);
     await_snapshot(&mut ReplicationContext::of(server), client);
     server.replication.replicas.of(client, server.now.mono).uses_sync = true;
+    // Record the features that the replica's version lacks.
     older_replicas::admit(server, client);
     attach(&mut ReplicationContext::of(server), index);
 }
 
+/// Counts a full sync, and makes the replica wait for the next snapshot.
 fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
     cx.replication.syncs[SYNC_FULL] += 1;
     if cx.sharing.is_some() {
@@ -199,6 +208,7 @@ fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
 /// Turns the client at `index` into a replica's connection.
 fn attach(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     cx.replication.alone_since = None;
+    // Acknowledgements are next requested at this offset, to advance the send windows.
     cx.replication.ask_at = cx.replication.log.end() + ASK_BYTES;
     if let Some(client) = cx.clients.at(index) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
@@ -217,7 +227,9 @@ fn wake(clients: &mut Clients, pending_writes: &mut Vec<ClientIndex>, index: Cli
     }
 }
 
-/// Handles the disconnection of a client that may be a replica.
+/// Handles the disconnection of a client that may be a replica. Closes the replica's other connections, retains the log
+/// for its return, and aborts a snapshot that no replica needs any more. The event reports that the set of replicas has
+/// changed.
 #[must_use]
 pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event> {
     if cx.replication.replicas.is_empty() {
@@ -230,7 +242,7 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
     }
     super::in_sync::report(cx, &replica.node_id);
     if let Some(ack_link) = replica.ack_link {
-        cx.clients.close(cx.actions, ClientId(ack_link), false);
+        cx.clients.close(cx.actions, ClientId(ack_link), DISCARD_OUTPUT);
     }
     dual_channel::handle_disconnect(cx, client.0, &replica);
     retention::retain_log_for(cx, name.clone(), &replica);
@@ -249,7 +261,7 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
 pub fn disconnect_all(cx: &mut ReplicationContext<'_>) {
     let clients: Vec<u64> = cx.replication.replicas.attached().map(|(client, _)| client).collect();
     for client in clients {
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
 }
 
@@ -265,7 +277,9 @@ pub(crate) fn request_final_acks(server: &mut Server) {
         return;
     }
     aof::write_now(server);
-    if server.replication.offset() == server.replication.last_question.end {
+    // `last_question` is the range of offsets that the last GETACK occupies in the log.
+    let ends_with_getack = server.replication.offset() == server.replication.last_question.end;
+    if ends_with_getack {
         return;
     }
     let mut begin = ReplOffset::ZERO;
@@ -328,7 +342,8 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
     }
 }
 
-/// Schedules a write to every replica that has data pending, and disconnects those that cannot apply their data.
+/// Schedules a write to every replica that has data pending, and disconnects those that cannot apply their data. Also
+/// trims the log, and spills it to disk if it exceeds its memory limit.
 pub fn wake_replicas(server: &mut Server) {
     older_replicas::disconnect_before_write(server);
     server.replication.trim(server.config.repl_backlog_size as u64);
@@ -387,7 +402,8 @@ pub fn send_stream(
     Some((offered, result))
 }
 
-/// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
+/// Appends a replica's next data to the output buffer of the client at `index`, up to a limit. After the last byte of a
+/// snapshot, the replica enters its next stage.
 pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     let clients = &mut *cx.clients;
     let replication = &mut *cx.replication;
@@ -418,7 +434,8 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
                 // when they are ready.
                 replica.stage = if by_length { Stage::Online } else { Stage::Loading };
                 if replica.rdb_only {
-                    cx.clients.close(cx.actions, id, true);
+                    let flush_output = true;
+                    cx.clients.close(cx.actions, id, flush_output);
                 } else if by_length {
                     feed(cx, index);
                 }
@@ -430,7 +447,7 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     };
     if let Err(error) = result {
         log::warning(&format!("Cannot read the replication data buffered on disk: {error}"));
-        cx.clients.close(cx.actions, id, false);
+        cx.clients.close(cx.actions, id, DISCARD_OUTPUT);
     }
 }
 
@@ -497,10 +514,11 @@ pub fn add_ack_link(
         *stream != client.0 && replica.is_attached() && !token.is_empty() && replica.stream_token == token
     };
     let Some((_, replica)) = replication.replicas.iter_mut().find(is_named) else { return false };
+    // The next heartbeat must carry the in-sync record again, because the new link has not received it.
     replica.told_record = None;
     let former_link = replica.ack_link.replace(client.0);
     if let Some(former) = former_link {
-        clients.close(actions, ClientId(former), false);
+        clients.close(actions, ClientId(former), DISCARD_OUTPUT);
     }
     sync_replication::master::note_replica(sync);
     if let Some(client) = clients.get_mut(client) {
@@ -509,7 +527,8 @@ pub fn add_ack_link(
     true
 }
 
-/// Records that a replica has applied the stream up to `offset`, and fsynced its append-only file up to `fsynced`.
+/// Records that a replica has applied the stream up to `offset`, and fsynced its append-only file up to `fsynced`. The
+/// first acknowledgement after a full sync brings the replica online. Clients in WAIT and WAITAOF may be unblocked.
 #[must_use]
 pub fn acknowledge(
     server: &mut Server,
@@ -562,6 +581,8 @@ pub fn acknowledge(
 pub fn wake_waiting(server: &mut Server) {
     let mut waiting = std::mem::take(&mut server.waiters.replicas);
     waiting.retain(|&id, wait| {
+        // The kind of reply identifies the command in which a client is blocked. A client that has left it is dropped
+        // from the list.
         let is_waiting = |client: &crate::server::Client| {
             client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == wait.reply())
         };
@@ -588,7 +609,8 @@ pub fn cron(server: &mut Server) {
         history::expire(server);
     }
     let reserved_bytes = spill::snapshot_bytes(server);
-    if spill::cron(&mut ReplicationContext::of(server), reserved_bytes) {
+    let has_deleted_spill_files = spill::cron(&mut ReplicationContext::of(server), reserved_bytes);
+    if has_deleted_spill_files {
         // A save may have failed because of the spill files that were just deleted. Retry it, because writes are
         // refused until a save succeeds.
         snapshot::retry_failed(server);
@@ -614,7 +636,8 @@ pub fn cron(server: &mut Server) {
 
 /// Sends a newline once a second as a keepalive to replicas that are waiting for a snapshot.
 fn send_keepalives(cx: &mut ReplicationContext<'_>, now: MonoTime) {
-    if now.since(cx.replication.last_sign) < SECOND_US {
+    let last_keepalive_at = cx.replication.last_sign;
+    if now.since(last_keepalive_at) < SECOND_US {
         return;
     }
     cx.replication.last_sign = now;
@@ -654,7 +677,7 @@ fn disconnect_stalled_transfers(cx: &mut ReplicationContext<'_>, now: MonoTime) 
             "Disconnecting timedout replica (full sync): {}",
             name_of(cx.replication, cx.clients, client)
         ));
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
 }
 
@@ -675,7 +698,7 @@ fn disconnect_silent(cx: &mut ReplicationContext<'_>, now: MonoTime) {
             "Disconnecting timedout replica (streaming sync): {}",
             name_of(cx.replication, cx.clients, client)
         ));
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
 }
 
@@ -724,7 +747,7 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
              limits."
         ));
         cx.stats.client_output_buffer_limit_disconnections += 1;
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
 }
 
@@ -739,7 +762,7 @@ pub fn release_log(cx: &mut ReplicationContext<'_>) {
     {
         let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting lagging replica {name}: the process is near its memory limit"));
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
 }
 

@@ -17,3 +17,6 @@ pub(super) mod safety_copy;
 pub(super) mod spill;
 
 pub use context::ReplicationContext;
+
+/// The `flush` argument that closes a client's connection without sending its pending output.
+const DISCARD_OUTPUT: bool = false;

@@ -11,6 +11,8 @@
 //!
 //! A master also refuses the commands that would cost it a replica in this way. `update` lists the replicas for that
 //! purpose; the rules above do not depend on the list.
+//!
+//! A `Lockout` records a refused sync for INFO.
 
 use russet_data::internal::VERSION_REDIS_8_12;
 use russet_protocols::internal::{Feature, FeatureSet};
@@ -28,6 +30,7 @@ use crate::resp::CommandError;
 use crate::search::catalog::Catalog;
 use crate::server::older_replicas::{Lockout, OlderReplica};
 use crate::server::{ClientFlags, ClientId, Server};
+use crate::service::replication::DISCARD_OUTPUT;
 
 /// Refuses to synchronize a replica that would reject the snapshot, or lose a part of its data.
 ///
@@ -37,6 +40,7 @@ pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandEr
     let now = server.now.mono;
     let assumes_redis_8_12 = assumes_redis_8_12(server);
     let replica = server.replication.replicas.of(client.0, now);
+    // There is no assessment for a client that only reads the stream, and does not apply it.
     let Some(missing) = replica.assess_features(assumes_redis_8_12) else { return Ok(()) };
     let port = replica.port;
     let ip = server.replica_ip(client).to_owned();
@@ -98,6 +102,7 @@ pub(super) fn disconnect_before_snapshot(server: &mut Server) -> bool {
     let mut affected = Vec::new();
     for (client, replica) in server.replication.replicas.iter() {
         let Some(missing) = replica.missing_features() else { continue };
+        // A replica has no offset in the stream until its snapshot begins.
         let awaits_snapshot = replica.lacks_from().is_none();
         let features = missing.intersection(stored);
         if awaits_snapshot && !features.is_empty() {
@@ -114,6 +119,7 @@ struct Conflict {
     features: FeatureSet,
 }
 
+/// Closes the connections of these replicas, and logs each once. `source` names the data that use the features.
 fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
     for &Conflict { client, features } in conflicts {
         let is_open = server.clients.get(client).is_some_and(|client| !client.flags.has(ClientFlags::CLOSING));
@@ -124,7 +130,7 @@ fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
                  replica"
             ));
         }
-        server.close_client(client, false);
+        server.close_client(client, DISCARD_OUTPUT);
     }
 }
 

@@ -29,7 +29,8 @@ pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: Rep
     replica::connect_if_due(server);
 }
 
-/// Stops the recovery copy once it has completed or failed. Called after each step of synchronous replication.
+/// Stops the recovery copy once it has completed or failed. Called after each step of synchronous replication. In both
+/// cases this server becomes a master again, and resolves the slot imports that it has copied.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     if !server.is_recovering() {
         return;
@@ -39,9 +40,10 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let is_complete = source.is_up() && has_reached_end;
     let timeout_us = sync_replication::master::request_timeout_us(&server.config);
     let address = format!("{}:{}", source.host, source.port);
+    let is_disconnected = source.phase == Phase::Connect;
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
-    } else if source.phase == Phase::Connect || source.is_silent(now, timeout_us) {
+    } else if is_disconnected || source.is_silent(now, timeout_us) {
         log::warning(&format!(
             "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
         ));

@@ -1,5 +1,7 @@
 //! Retains the replication log for disconnected replicas, up to a time and size limit, so that they can resume by
 //! partial resync.
+//!
+//! Each retained offset is a `Place` in `Replication::places`.
 
 use crate::base::log;
 use crate::base::time::MonoTime;

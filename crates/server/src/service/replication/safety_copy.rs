@@ -27,6 +27,7 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
     if !snapshot::is_free(server) {
         return true;
     }
+    // Clear both reasons for a copy, so that it is attempted only once.
     server.persistence.last_run = LastRun::Stopped;
     if let Some(master) = &mut server.replication.master {
         master.needs_safety_copy = false;
@@ -44,7 +45,8 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
         return false;
     }
     let size = server.keyspace.begin_snapshot();
-    let options = snapshot::rdb_options(server, size, false);
+    let is_aof_base = false;
+    let options = snapshot::rdb_options(server, size, is_aof_base);
     begin(&mut PersistenceContext::of(server), options);
     true
 }

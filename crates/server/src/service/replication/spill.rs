@@ -1,6 +1,8 @@
 //! Deletes replication's spill files when disk space runs low, or when any write fails for lack of it. The replicas that
 //! needed them get a full sync; persistence and the clients' writes continue. Spilled replies are deleted
 //! before these files (`service::memory`).
+//!
+//! Spilled replies and replication share one disk budget. Replication *claims* it to have the replies deleted.
 
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,6 +14,7 @@ use crate::replication::Replication;
 use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;
 use crate::server::{ClientId, Server};
+use crate::service::replication::DISCARD_OUTPUT;
 use crate::service::replication::ReplicationContext;
 
 use super::master;
@@ -71,6 +74,7 @@ pub(crate) fn forget_lost_replicas(replication: &mut Replication, offset: ReplOf
 /// An estimate of the disk space that the next save or AOF rewrite needs.
 pub(super) fn snapshot_bytes(server: &Server) -> u64 {
     let persists = server.config.appendonly || !server.config.save.0.is_empty();
+    // Values that are compressed in memory count with their uncompressed size.
     let plain_bytes = server.used_memory() + server.keyspace.compression.saved_bytes();
     if persists { plain_bytes.saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }
 }
@@ -87,7 +91,7 @@ fn delete_files(cx: &mut ReplicationContext<'_>) {
         }
         let name = master::name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting replica {name} to free the disk space of the data buffered for it"));
-        cx.clients.close(cx.actions, ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
     }
     forget_lost_replicas(cx.replication, spilled_end);
     cx.replication.log.forget_before(spilled_end);

@@ -23,6 +23,15 @@
 //! (`export_redis`) skips `AwaitingAnswer` and `Paused`.
 //!
 //! The other end is `import`.
+//!
+//! Terms: `number` identifies both a migration and its link, and `about` is its reported status. A *puller* is a Redis
+//! 8 target, which connects to this node. To *walk* a slot is to scan its keys. *Leftovers* are keys in slots that
+//! other nodes own, and a *trim* deletes them. A master is *fenced* while another node may hold its shard's in-sync
+//! record.
+//!
+//! Writes to the slot being scanned wait in `held`, and writes to scanned slots in `tail`. Keys and writes pass through
+//! the `encoder` thread, which exists until all keys are encoded, into the `outbox`. `unsent` counts the bytes that the
+//! link has taken from there but not yet written.
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
@@ -68,7 +77,7 @@ pub(crate) fn link(number: u64) -> LinkId {
     LinkId { owner: LinkOwner::Slots, number }
 }
 
-/// Opens a link to a node's client port. Returns `None` if its address is unknown.
+/// Opens a link to a node's client port. Returns the link's number, or `None` if the node's address is unknown.
 pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64> {
     let node = cx.cluster.as_ref()?.nodes().get(to)?;
     let number = cx.slot_moves.next_number();
@@ -167,7 +176,8 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
     let Some(cluster) = &server.cluster else { return };
     let Some(target) = cluster.nodes().get(to).map(|node| node.id) else { return };
     let source = cluster.nodes().myself().id;
-    let mut about = describe(&mut server.rng, server.now, false, slots, source, target);
+    let is_import = false;
+    let mut about = describe(&mut server.rng, server.now, is_import, slots, source, target);
     if let Some(task) = task {
         about.name = task.to_string();
     }
@@ -185,7 +195,8 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
     if let Some(login) = login {
         migrations.logins.insert(number, login);
     }
-    start(server, number, about, None);
+    let puller = None;
+    start(server, number, about, puller);
 }
 
 /// Registers a new export. From now on, writes to its slots are tracked.
@@ -230,12 +241,14 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, pull
     server.slot_moves.exports.insert(number, export);
     // The export reads the propagation stream from here on, so the stream must start with a SELECT.
     server.propagation.forget_selected();
+    // Recompute whether writes are propagated and replies are held.
     follow_consumers(server);
 }
 
-/// Handles an established link.
+/// Starts an export's handshake on its new link: AUTH, the functions if the target may lack them, and ESTABLISH.
 pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(export) = cx.slot_moves.exports.get(&number) else {
+        // The link belongs to an import that this node has requested with CLUSTER MIGRATION IMPORT.
         tasks::pull_opened(cx, number);
         return;
     };
@@ -278,6 +291,7 @@ pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
 /// Handles a link that closed or failed to connect.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(export) = server.slot_moves.exports.get(&number) else {
+        // The link belongs to an import that this node has requested with CLUSTER MIGRATION IMPORT.
         tasks::pull_closed(&mut MigrationContext::of(server), number, end);
         return;
     };
@@ -309,6 +323,7 @@ fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else {
+        // The link belongs to an import that this node has requested with CLUSTER MIGRATION IMPORT.
         tasks::pull_received(&mut MigrationContext::of(server), number, bytes);
         return;
     };
@@ -428,7 +443,8 @@ fn send(cx: &mut MigrationContext<'_>, number: u64, words: &[&[u8]]) {
 fn flush(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return };
     if export.puller.is_some() {
-        export_redis::flush(cx, number, false);
+        let is_end_of_keys = false;
+        export_redis::flush(cx, number, is_end_of_keys);
         return;
     }
     while export.unsent < UNSENT_MAX
@@ -441,7 +457,7 @@ fn flush(cx: &mut MigrationContext<'_>, number: u64) {
     }
 }
 
-/// Forwards this turn's writes to the exports of the slots that they modify.
+/// Forwards this turn's writes to the exports of the slots that they modify. `run` holds the writes as RESP commands.
 pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, commands: &CommandTable, run: &[u8]) {
     let mut stream = Stream::default();
     stream.push(run);
@@ -608,6 +624,7 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
     while let Some(encoder) = &export.encoder {
         let bytes = match encoder.poll() {
             Encoded::Bytes(bytes) => bytes,
+            // The bytes received so far end with a complete command.
             Encoded::Whole => {
                 export.is_within_command = false;
                 continue;
@@ -621,7 +638,8 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
                 write_request(&mut end, &[b"CLUSTER", b"SYNCSLOTS", b"SNAPSHOT-EOF"]);
                 export.outbox_bytes += end.len();
                 export.outbox.push_back(end);
-                export_redis::flush(cx, number, true);
+                let is_end_of_keys = true;
+                export_redis::flush(cx, number, is_end_of_keys);
                 break;
             }
             Encoded::Broken => return Err("The thread that encoded the keys is gone".to_owned()),
@@ -726,7 +744,9 @@ fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     }
     note_end(&mut MigrationContext::of(server), export.about, state, message);
     server.update_write_restrictions();
+    // Recompute whether writes are propagated and replies are held.
     follow_consumers(server);
+    // Once no export pauses writes any more, resume the clients that have waited to write.
     if !server.slot_moves.is_handing_over() && server.slot_moves.holds_clients {
         server.slot_moves.holds_clients = false;
         wake::resume_paused(server);
@@ -865,6 +885,7 @@ fn delete_leftovers(server: &mut Server, budget_us: u64) {
         return;
     }
     let until = server.host.mono_us().saturating_add(budget_us);
+    // A slot transfer may need the keys of slots that the cluster bus still assigns to another node.
     server.slot_moves.leftovers = server.slot_moves.leftovers.without(&slot_transfer::protected_slots(server));
     let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
     for slot in leftovers {
@@ -885,6 +906,8 @@ fn delete_leftovers(server: &mut Server, budget_us: u64) {
     server.slot_moves.trim.completed += 1;
 }
 
+/// Whether this master may yet turn out to be a replica: it is loading or fenced, or the cluster has not confirmed its
+/// slots since it started.
 fn is_role_uncertain(server: &Server) -> bool {
     server.persistence.loading.is_some()
         || server.is_fenced()
@@ -900,6 +923,7 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
             continue;
         }
         let is_importing = cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
+        // The keys are also kept if the slot's owner may have released it to this shard.
         if !is_importing && !cluster.awaits_release(slot) {
             slot_moves.leftovers.insert(slot);
         }

@@ -6,6 +6,9 @@
 //! 2. RDBCHANNEL on the second connection: the keys follow, and SNAPSHOT-EOF.
 //! 3. ACK on the first. When little is left to send, the source pauses writes, sends the rest, and STREAM-EOF. The
 //!    target then claims the slots on the bus.
+//!
+//! A `Puller` holds the target's two connections: `stream` is the first, and `keys` is the second until the snapshot
+//! has been sent. An export's `about` is its reported status.
 
 use crate::base::sha;
 use crate::base::slot::Slot;
@@ -18,6 +21,7 @@ use crate::resp::CommandError;
 use crate::server::scripting::Scripting;
 use crate::server::slot_migration::{MoveState, Puller, SlotMigrations};
 use crate::server::{ClientFlags, ClientId, Server};
+use crate::service::slot_migration::DISCARD_OUTPUT;
 use crate::service::slot_migration::MigrationContext;
 
 use super::export;
@@ -76,7 +80,8 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
         return Err(CommandError::err("The node did not introduce itself"));
     };
     let myself = nodes.myself().id;
-    let mut about = export::describe(&mut server.rng, server.now, false, slots, myself, target);
+    let is_import = false;
+    let mut about = export::describe(&mut server.rng, server.now, is_import, slots, myself, target);
     if let Some(task) = NodeId::parse(task) {
         about.name = task.to_string();
     }
@@ -184,7 +189,7 @@ pub(crate) fn flush(cx: &mut MigrationContext<'_>, number: u64, is_end_of_keys: 
 pub(crate) fn close(cx: &mut MigrationContext<'_>, puller: &Puller) {
     for id in [Some(puller.stream), puller.keys].into_iter().flatten() {
         cx.slot_moves.pullers.remove(&id);
-        cx.clients.close(cx.actions, id, false);
+        cx.clients.close(cx.actions, id, DISCARD_OUTPUT);
     }
 }
 

@@ -15,6 +15,11 @@
 //! | `OnMaster` (a replayed import) | FINISH, or this node becomes a master | a final state |
 //!
 //! Every state can end in `Failed`, and every state but `Granted` in `Cancelled`.
+//!
+//! Terms: `number` identifies an import, and `about` is its reported status. The keyspace calls its hidden keys an
+//! *arrival*. An import has a `fetch` if its source is Redis 8 (`import_redis`), and no `client` if it is replayed from
+//! a master or a file. `loaded` records when SNAPSHOT-EOF arrived and `complete` when the last write did, each with the
+//! offset that the replicas must reach. A *pull* is this node's request for a migration (`tasks`).
 
 use crate::base::commit::PropagationOffset;
 use crate::base::log;
@@ -30,6 +35,7 @@ use crate::resp::CommandError;
 use crate::server::context::BigArg;
 use crate::server::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
 use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
+use crate::service::slot_migration::DISCARD_OUTPUT;
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
@@ -100,7 +106,8 @@ impl Proposal {
     }
 }
 
-/// Parses pairs of first and last slot, from index `at - 1` up to the first non-numeric argument.
+/// Parses pairs of first and last slot, from index `at - 1` up to the first non-numeric argument. Leaves `at` at that
+/// argument.
 ///
 /// # Errors
 /// If a slot is invalid, a range is empty, or two ranges overlap.
@@ -194,7 +201,7 @@ pub fn establish(
     if proposal.slots.iter().any(|slot| server.keyspace.arrival_of(slot).is_some()) {
         return Err(CommandError::err("Slot is already being imported on the target by a different migration"));
     }
-    // The source may have received the request for a task before the task was canceled here.
+    // The source may have received the request for a task before the task was canceled here. Only tasks have `retries`.
     let is_canceled_task = |about: &&SlotMigration| about.retries.is_some() && about.state == MoveState::Cancelled;
     if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
         return Err(CommandError::err("The migration was canceled on the target"));
@@ -203,6 +210,7 @@ pub fn establish(
     if proposal.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
         export::end_leftovers(server);
     }
+    // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);
     begin(&mut MigrationContext::of(server), proposal, Some(client));
     propagate_syncslots(&mut server.propagation, argv);
@@ -222,7 +230,8 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
     let Some(cluster) = &cx.cluster else { return };
     let myself = cluster.nodes().myself().id;
     let Proposal { source, name, slots } = proposal;
-    let mut about = export::describe(cx.rng, cx.now, true, slots, source, myself);
+    let is_import = true;
+    let mut about = export::describe(cx.rng, cx.now, is_import, slots, source, myself);
     about.name = name;
     about.state = if client.is_some() { MoveState::AwaitingAck } else { MoveState::OnMaster };
     // If this node has requested the migration, the request is now fulfilled and its link is closed.
@@ -279,7 +288,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     let now = server.now;
     let found = server.slot_moves.imports.iter_mut().find(|(_, import)| import.client == Some(client));
     let Some((&number, import)) = found else {
-        server.close_client(client, false);
+        server.close_client(client, DISCARD_OUTPUT);
         return;
     };
     import.heard_at = now.mono;
@@ -302,7 +311,8 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
     match name {
         "cluster|syncslots" => {
-            handle_syncslots(&mut MigrationContext::of(server), number, &argv[2].to_ascii_uppercase())
+            let subcommand = argv[2].to_ascii_uppercase();
+            handle_syncslots(&mut MigrationContext::of(server), number, &subcommand);
         }
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, index, id, argv, &[])),
@@ -311,6 +321,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
 }
 
+/// Advances an import on the source's CLUSTER SYNCSLOTS subcommand `word`. An unexpected one aborts the import.
 fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
     let now = cx.now.mono;
     let unix_ms = cx.now.unix().0;
@@ -411,6 +422,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     }
 }
 
+/// Asks the source for the slots, or claims them at once from a Redis source.
 fn request_ownership(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = cx.now.unix().0;
@@ -509,6 +521,7 @@ fn execute(
     id: CommandId,
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
+    // `vanished` lists the keys that the server has deleted by itself. This command's entries are dropped below.
     let vanished = server.keyspace.events.vanished.len();
     let queued = server.keyspace.compression.queued_bytes();
     // Swap the hidden keys in for this command. The second exchange hides them again.
@@ -523,7 +536,7 @@ fn execute(
 }
 
 /// Like `call::replay`, for a replication stream or an AOF, where writes to slots being imported are interleaved with
-/// other writes.
+/// other writes. `bigs` holds the large arguments that are stored separately from `argv`.
 pub(crate) fn replay(
     server: &mut Server,
     index: ClientIndex,
@@ -608,6 +621,7 @@ fn parse_finish(argv: &[&[u8]]) -> Result<Finish, CommandError> {
 
 /// Claims the slots that the source has granted, unless the grant is so old that the source may have resumed writes.
 fn claim(cx: &mut MigrationContext<'_>, number: u64) {
+    // Tests set this switch with DEBUG SLOTMIGRATION.
     if cx.slot_moves.prevent_failover {
         return;
     }
@@ -632,12 +646,12 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     finish(cx, number, MoveState::Success, "");
 }
 
-/// Finishes an import and propagates the outcome.
+/// Finishes an import and propagates the outcome. Closes the connection to the source.
 pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
     let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     let name = import.about.name.clone();
     let client = import.client;
-    let is_fetched = import.fetch.is_some();
+    let is_from_redis = import.fetch.is_some();
     let word = match state {
         MoveState::Success => "SUCCESS",
         MoveState::Cancelled => "CANCELLED",
@@ -655,8 +669,8 @@ pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveStat
     }
     finish_locally(cx, number, state, message);
     // `finish_locally` has closed the links to a Redis source already.
-    if !is_fetched && let Some(client) = client {
-        cx.clients.close(cx.actions, client, false);
+    if !is_from_redis && let Some(client) = client {
+        cx.clients.close(cx.actions, client, DISCARD_OUTPUT);
     }
 }
 
@@ -723,7 +737,8 @@ pub fn client_gone(server: &mut Server, client: ClientId) {
     }
 }
 
-/// The imports in progress, for the header of a snapshot that is followed by the command stream.
+/// The imports in progress, for the header of a snapshot that is followed by the command stream. Each entry holds an
+/// import's name and its slot ranges.
 pub(crate) fn arrivals(server: &Server) -> Vec<(String, Vec<std::ops::RangeInclusive<usize>>)> {
     let all = server.slot_moves.imports.values().map(|import| &import.about);
     all.map(|about| (about.name.clone(), about.slots.ranges())).collect()

@@ -7,6 +7,9 @@
 //! | `AwaitingAnswer` | the handshakes of both links are complete | `ReceivingSnapshot` |
 //! | `ReceivingSnapshot` | all keys and nearly all writes are applied; ACK is sent | `AwaitingPause` |
 //! | `AwaitingPause` | STREAM-EOF has arrived, and the keys are durable | `Granted`, then `Success` |
+//!
+//! An import's `Fetch` holds the two links: `keys` for the snapshot, and `writes`. The import has the same number as
+//! its `writes` link. `about` is its reported status.
 
 use crate::base::link::LinkEnd;
 use crate::base::slot::Slot;
@@ -47,7 +50,8 @@ pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, sl
         .or(ClientFlags::SLOT_SOURCE);
     let now = cx.now.mono;
     let client = Client { flags, created: now, last_interaction: now, ..Client::default() };
-    let client = cx.clients.add(client).0;
+    // This pseudo-client executes the commands that the source sends.
+    let (client, _index) = cx.clients.add(client);
     import::begin_as(cx, number, Proposal { source, name: name.to_owned(), slots }, Some(client));
     if let Some(import) = cx.slot_moves.imports.get_mut(&number) {
         import.about.state = MoveState::Connecting;
@@ -102,6 +106,7 @@ pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
         }
     };
     link.replies_due = link.requests.len();
+    // `link_received` sends each further request when the previous one is answered.
     let first = link.requests.pop_front().unwrap_or_default();
     cx.actions.push(send(opened, first));
 }
@@ -132,7 +137,8 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     let was_in_handshake = link.replies_due > 0;
     if was_in_handshake {
         link.line.extend_from_slice(bytes);
-        if let Err(text) = peer::take_statuses(&mut link.line, &mut link.replies_due, |_, _| false) {
+        let tolerate_no_error = |_: &str, _| false;
+        if let Err(text) = peer::take_statuses(&mut link.line, &mut link.replies_due, tolerate_no_error) {
             abort(cx, number, &format!("The source has refused: {}", text.trim_end()));
             return;
         }
@@ -264,6 +270,7 @@ fn apply(server: &mut Server, number: u64) {
             continue;
         }
         match crate::dispatch::find_command(server, &argv) {
+            // Executing the command may finish or abort the import.
             Ok(id) => import::take(server, index, id, &argv),
             Err(error) => abort(
                 &mut MigrationContext::of(server),
@@ -332,6 +339,7 @@ pub(crate) fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word:
             }
         }
         (b"STREAM-EOF", MoveState::AwaitingPause) if import.complete.is_none() => {
+            // All writes have arrived. The slots are claimed once this epoch and offset are durable.
             import.complete = Some((now, epoch, offset));
             cx.replication.wants_ack = true;
         }
@@ -362,7 +370,7 @@ pub(crate) fn close_links(
 /// `CLUSTER SYNCSLOTS CONF ASM-TASK task:source:target:operation:state:ranges`: a Redis 8 master notifies its replicas
 /// of an import. Exports need no handling, because the master propagates the deletion of their keys.
 pub(crate) fn replay_task(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) {
-    let [_, _, _, option, task] = *argv else { return };
+    let [_cluster, _syncslots, _conf, option, task] = *argv else { return };
     let text = String::from_utf8_lossy(task);
     let fields: Vec<&str> = text.split(':').collect();
     let [name, source, _, "import", state, ranges] = fields[..] else { return };

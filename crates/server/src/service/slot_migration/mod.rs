@@ -13,6 +13,9 @@ pub use context::MigrationContext;
 use crate::base::slot::Slot;
 use crate::keyspace::{DbIndex, Keyspace};
 
+/// The `flush` argument that closes a client's connection without sending its pending output.
+const DISCARD_OUTPUT: bool = false;
+
 /// Are there keys in this slot?
 pub fn has_keys(keyspace: &Keyspace, slot: Slot) -> bool {
     (0..keyspace.databases()).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0)

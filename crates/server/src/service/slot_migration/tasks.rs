@@ -4,6 +4,9 @@
 //!
 //! A task is in `pulls` until the source starts the migration, then in `imports`, and finally in `ended`. With a
 //! Redis 8 source it starts in `imports`. `cron` restarts a failed task, or cancels it if it should not be retried.
+//!
+//! A *pull* is the request of one attempt: a link on which this node sends CLUSTER MIGRATESLOTS to the source. `about`
+//! is a migration's reported status, whose `retries` is set only for tasks.
 
 use crate::base::link::LinkEnd;
 use crate::cluster::node::{Node, NodeId, NodeKey};
@@ -29,9 +32,10 @@ pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     let nodes = cluster.nodes();
     let myself = nodes.myself().id;
     let source = nodes.get(from).map_or(NodeId::ZERO, |node| node.id);
+    let is_import = true;
     let about = SlotMigration {
         retries: Some(0),
-        ..export::describe(&mut server.rng, server.now, true, slots, source, myself)
+        ..export::describe(&mut server.rng, server.now, is_import, slots, source, myself)
     };
     let name = about.name.clone();
     ask_source(server, about, from);
@@ -54,11 +58,13 @@ fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
     cx.slot_moves.pulls.insert(number, pull);
 }
 
+/// Starts an attempt with a Redis 8 source. This node drives that protocol, so the import begins at once.
 fn ask_redis_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
     // Keys left over from an earlier export of these slots would be mistaken for imported keys.
     if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
         export::end_leftovers(server);
     }
+    // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);
     let cx = &mut MigrationContext::of(server);
     let has_begun = import_redis::begin(cx, from, &about.name, about.slots.clone());
@@ -84,7 +90,9 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let greeting_replies = export::greet(cx.actions, cx.config, number, None, &[&naming]);
+    // Without a login of its own, the link authenticates with `masterauth`.
+    let login = None;
+    let greeting_replies = export::greet(cx.actions, cx.config, number, login, &[&naming]);
     let mut bytes = Vec::new();
     write_request(&mut bytes, &words);
     cx.actions.push(Action::Send { link: export::link(number), bytes });
@@ -94,6 +102,7 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     }
 }
 
+/// Reads the source's replies to a pull, and fails the attempt on an error. Any other link is passed to `import_redis`.
 pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &[u8]) {
     let Some(pull) = cx.slot_moves.pulls.get_mut(&number) else {
         import_redis::link_received(cx, number, bytes);
@@ -107,6 +116,7 @@ pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &
     }
 }
 
+/// Fails the attempt whose link has closed. Any other link is passed to `import_redis`.
 pub(crate) fn pull_closed(cx: &mut MigrationContext<'_>, number: u64, end: LinkEnd) {
     if !cx.slot_moves.pulls.contains_key(&number) {
         import_redis::link_closed(cx, number, end);
@@ -116,6 +126,7 @@ pub(crate) fn pull_closed(cx: &mut MigrationContext<'_>, number: u64, end: LinkE
     end_pull(cx, number, MoveState::Failed, text);
 }
 
+/// Closes a pull's link, and records the outcome of the attempt.
 fn end_pull(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
     if let Some(pull) = cx.slot_moves.pulls.remove(&number) {
         export::close(cx.actions, number);
@@ -204,7 +215,8 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
         }
     };
     let failed = cx.slot_moves.ended.remove(at)?;
-    let mut about = export::describe(cx.rng, cx.now, true, failed.slots, failed.source, failed.target);
+    let is_import = true;
+    let mut about = export::describe(cx.rng, cx.now, is_import, failed.slots, failed.source, failed.target);
     about.name = if failed.task.is_empty() { failed.name } else { failed.task };
     about.retries = failed.retries.map(|retries| retries + 1);
     Some((about, source))

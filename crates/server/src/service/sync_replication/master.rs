@@ -9,6 +9,13 @@
 //! | leading (`is_leading`) | run while the lease is valid | the record is lost or retired, or the role changes |
 //!
 //! `keeps(Rule::..)` is always true in production. The simulator disables single rules to test its checkers.
+//!
+//! Terms: the *record* lists the members of the in-sync set, each by the ID of its `copy` of the data. A *register*
+//! holds the newest record and the highest promised term; `stored.own()` is this shard's. A record without members is
+//! *retired*, and any other is `active()`. The `proposer` changes the record by Paxos, after it has *surveyed* a quorum
+//! of voters. *Electors* are the nodes that should be voters. `follower` holds the leases that this node granted as a
+//! replica. A replica's `introduction` is what it announced in its handshake. A *sponsor* is a member whose data this
+//! master has in full. `sync.wake()` schedules a `step` for the end of the turn.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -44,6 +51,8 @@ const LINK_REQUEST_US: u64 = 1_000_000;
 /// A link with more unsent bytes gets no heartbeat. A batch of access hints is smaller.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 
+/// Advances a master: acquires or updates the record, sends heartbeats, and updates the admission of requests and the
+/// status. Until the data are loaded, it only updates the admission.
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     if !server.persistence.has_started {
         update_admission(server, now);
@@ -76,6 +85,8 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
 /// operator has requested it, or if the shard is empty or abandoned.
 fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
     let is_member = super::is_member(cx.sync_replication.as_deref(), cx.debug);
+    // A master competes for the record only if the voters regard it as the master, and its state file allows it to
+    // acknowledge writes.
     let is_endorsed = voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
         && proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config);
     let has_nothing_to_lose = !is_member && is_endorsed && (transfer::is_empty_shard(cx) || is_abandoned(cx, now));
@@ -273,6 +284,7 @@ fn own_address(cx: &SyncContext<'_>) -> String {
     }
 }
 
+/// Formats `host:port` for the record. The host is omitted unless it is safe in a log line and in an INFO list.
 fn shown_address(host: &str, port: u16) -> String {
     format!("{}:{port}", if wire::is_word(host) { host } else { "" })
 }
@@ -345,6 +357,7 @@ pub(crate) fn expects_successor(server: &Server) -> bool {
         && !has_successor(server.sync_replication.as_deref(), &server.replication, server.now.mono)
 }
 
+/// The replicas that support synchronous replication, and whose configuration allows their promotion.
 fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica> {
     // An empty `shard` means that the replica connected before it knew of the in-sync set, so its handshake could not
     // report whether it may be promoted. Such a replica counts as eligible.
@@ -353,7 +366,8 @@ fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica
     replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))
 }
 
-/// Called when a replica has come online or opened its acknowledgement link.
+/// Called when a replica has come online or opened its acknowledgement link. A leading master then sends its record, or
+/// requests the missing link, without delay.
 pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
     if let Some(sync) = sync.filter(|sync| sync.is_leading) {
         sync.timers.link_request_at = MonoTime(0);
@@ -361,7 +375,8 @@ pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
     }
 }
 
-/// Handles an acknowledgement received on a replica's acknowledgement link.
+/// Handles an acknowledgement received on a replica's acknowledgement link. If the replica has promised a higher term,
+/// the acknowledgement does not count, and this master stores that term, which ends its own.
 pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
     let Some(client) = cx.replication.replicas.of_ack_link(link.0) else { return };
     let Some(mut ack) = Ack::parse(text) else { return };
@@ -386,7 +401,8 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
     }
 }
 
-/// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn.
+/// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn. If either has
+/// advanced, resumes the waiting requests and returns an event.
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     let committed_before = server.sync_replication.as_ref()?.committed_epoch?;
@@ -398,6 +414,7 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     while may_commit && let Some((epoch, at)) = sync.members.poll_commit() {
         debug_assert!(sync.committed_epoch < Some(epoch), "epochs commit in order");
         sync.committed_epoch = Some(epoch);
+        // After a commit, this node's membership no longer rests only on files that could be a restored backup.
         sync.may_be_restored = false;
         sync.stats.note_commit(now.since(at));
     }
@@ -433,6 +450,7 @@ fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
     if server.keeps(Rule::Lease) { sync.members.lease_until() } else { UNLIMITED }
 }
 
+/// Whether the committed record lists fewer replicas than `min-sync-replicas`.
 fn lacks_replicas(server: &Server) -> bool {
     let committed = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed());
     let replicas = committed.map_or(0, |record| record.members.len().saturating_sub(1));
@@ -445,6 +463,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let holds_replies = is_master && server.has_in_sync_set();
     update_discovery(server, now, is_master, holds_replies);
     let lacks_replicas = lacks_replicas(server);
+    // Slots that are offered to another shard are not served.
     let frozen = slot_transfer::frozen_slots(server);
     let waits_out_leases = server.keeps(Rule::WaitOutLease);
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
@@ -491,6 +510,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
         wake::resume_paused(server);
     }
     if held_before != holds_replies {
+        // Recompute whether writes are propagated and replies are held.
         aof::follow(server);
     }
     server.update_write_restrictions();
@@ -566,18 +586,21 @@ fn other_shard() -> CommandError {
     CommandError::coded("WRONGNODE This server belongs to another shard")
 }
 
-/// Checks whether this master may serve a replica's sync request.
+/// Checks whether this master may serve a replica's sync request. Also stores the term that a replica of this shard has
+/// promised.
 ///
 /// # Errors
 /// If this node may lack acknowledged writes, so that the sync could destroy the last copy of them.
 pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), CommandError> {
     let introduction = cx.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
+    // A replica names a shard only if it knows an in-sync record.
     let member = introduction.filter(|introduction| !introduction.shard.is_empty());
     let Some(sync) = cx.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_limited) else {
         return Ok(());
     };
     let mut is_superseded = false;
     if let Some(member) = member.as_ref().filter(|member| member.shard == sync.stored.shard) {
+        // If the requester is a former master, it has stepped down, so the lease granted to it need not be waited out.
         sync.follower.release(member.copy, member.promised);
         if member.is_eligible && sync.record().is_some_and(|record| record.has_member(member.copy)) {
             sync.timers.member_seen_at = cx.now.mono;
@@ -591,7 +614,12 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
         Some(_) => sync.is_leading && !is_superseded,
         // Refuse a replica that knows of an in-sync record which this node has not found yet, unless that record has
         // been retired.
-        None => sync.admission.is_open && (member.is_none() || sync.stored.own().record.is_some()),
+        None => {
+            let replica_knows_record = member.is_some();
+            // No record is in force, so a stored one is retired.
+            let has_retired_record = sync.stored.own().record.is_some();
+            sync.admission.is_open && (!replica_knows_record || has_retired_record)
+        }
     };
     let is_sponsored = sync.sponsor.is_some_and(|contact| {
         let is_from_this_turn = contact.heard_at >= cx.now.mono;

@@ -3,6 +3,10 @@
 //!
 //! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests
 //! (`dispatch::sync_replication_gate`). Called by `node`, `commands`, and the services above it.
+//!
+//! `stored.own()` is the register of this node's shard: the highest promised term and the newest in-sync record.
+//! `stored.copy` identifies this node's data in a record. `sync.wake()` schedules a `step` for the end of the turn.
+//! `keeps(Rule::..)` is always true in production; only the simulator disables rules.
 
 mod context;
 pub mod master;
@@ -98,7 +102,9 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
     }
 }
 
-/// Called when the server has become a master or a replica, before it executes another request.
+/// Called when the server has become a master or a replica, before it executes another request. Abandons the term and
+/// all other state of the former role. A new replica also closes the clients that await a commit, because the outcome
+/// of their writes is unknown.
 pub(crate) fn update_write_restrictions(server: &mut Server) {
     if server.sync_replication.is_none() {
         return;
@@ -152,7 +158,9 @@ pub fn note_slot_change(
     cluster.save_config(now);
     sync.has_changed_slots = true;
     sync.awaits_nodes_conf = true;
-    if sync.committed_epoch.is_some() {
+    let holds_replies = sync.committed_epoch.is_some();
+    if holds_replies {
+        // All keys count as uncommitted until the replicas have acknowledged this PING.
         propagation.tell_replicas(&[b"PING"]);
         keyspace.unsynced.note_all();
     }

@@ -2,6 +2,8 @@
 //!
 //! A claim by SETSLOT NODE alone could lose to a failover in the source's shard, which would then serve the slot without its keys.
 //! So SETSLOT NODE, on either master, makes the source offer the empty slot, and waits for that transfer (`transfer`).
+//!
+//! `slot_transfer::is_recorded` checks whether a migration to or from a node uses such a transfer.
 
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -144,6 +146,7 @@ fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool
     let myself = nodes.myself();
     let Some(owner) = nodes.owner(wait.slot).and_then(|owner| nodes.get(owner)) else { return false };
     if owner.shard_id == wait.shard {
+        // The transfer is complete. `NodesSaved` replaces the timeout error with the reply OK.
         change_wait(server, wait.client, TimeoutReply::NodesSaved);
         unblock_client(server, wait.client, None);
         return false;

@@ -3,6 +3,10 @@
 //!
 //! A proof exists after a shutdown that saved the data, and at all times under `appendfsync always`. A node
 //! acknowledges nothing while its state file could claim more durability than the data files provide.
+//!
+//! The state file is written in the background, so any of several versions may be on disk. `Saving::claims` lists what
+//! each of them claims about the data. A *mark* is a position in the AOF: the sequence number of its base file, and its
+//! total size. `Aof::released` is the last epoch whose replies no longer wait for an fsync.
 
 use std::path::Path;
 

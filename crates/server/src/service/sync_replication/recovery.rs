@@ -25,7 +25,7 @@ use crate::service::event::Event;
 const MEMBER_SILENCE_US: u64 = 2_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`. Returns an event if this master
-/// must copy that replica's data.
+/// must copy that replica's data. If this master has those data already, it records the replica as its sponsor.
 #[must_use]
 pub fn handle_psync(
     cx: &mut SyncContext<'_>,
@@ -77,6 +77,7 @@ fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
         && voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
 }
 
+/// Prevents a recovery from starting before `until`.
 fn postpone(sync: Option<&mut SyncReplication>, until: MonoTime) {
     if let Some(sync) = sync {
         sync.timers.recovery_at = sync.timers.recovery_at.max(until);
@@ -118,8 +119,12 @@ pub(super) fn sponsored_slots(
     debug: &DebugSwitches,
 ) -> Option<u64> {
     let saving = &sync_replication?.saving;
+    // `registers_number` is the version of the state file that contains the newest promise.
     let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
-    let has_open_slots = cluster.is_some_and(|cluster| cluster.has_open_slots() != (false, false));
+    let has_open_slots = cluster.is_some_and(|cluster| {
+        let (is_migrating, is_importing) = cluster.has_open_slots();
+        is_migrating || is_importing
+    });
     let can_sponsor = is_saved && super::is_member(sync_replication, debug) && !has_open_slots;
     can_sponsor.then(|| slots_checksum(cluster))
 }

@@ -1,4 +1,8 @@
 //! The replica's side: acknowledges the stream and its master's heartbeats, and finds out whether it may be promoted.
+//!
+//! `follower` tracks the master's heartbeats, and the `proposer` asks the voters for the in-sync record. `stored.copy`
+//! identifies this node's data in that record. `may_be_restored` is set while this node's membership rests only on an
+//! AOF loaded after a crash, which could be a restored backup.
 
 use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
@@ -37,6 +41,7 @@ pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
     status::update_replica(cx, now);
 }
 
+/// Whether a heartbeat has arrived recently on the current acknowledgement link.
 fn has_master_contact(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let link = cx.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
     let heard_at = cx.sync_replication.as_ref().and_then(|sync| sync.follower.heard_on(link));
@@ -85,7 +90,8 @@ pub(crate) fn introduction(
     }
 }
 
-/// Handles a heartbeat received on the acknowledgement link.
+/// Handles a heartbeat received on the acknowledgement link. Grants the master its lease, and stores its term and
+/// record. The first heartbeat creates this node's state for synchronous replication.
 pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat: Heartbeat) {
     state_file::open(cx);
     let now = MonoTime(cx.host.mono_us());

@@ -1,4 +1,7 @@
 //! Opens and writes the state file of synchronous replication (`replication::sync_replication::stored`).
+//!
+//! A thread writes numbered versions of the file: `ordered()` is the last one submitted, and `written()` the last one
+//! on disk. A version's *claim* is what a node that restarts with it would conclude about its data.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -43,7 +46,9 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
     let mut stored = match disk::read_all(&*server.host.disk(), &path) {
         Ok(text) => Stored::parse(&text).map_err(|why| format!("{} is corrupt: {why}. {remedy}", path.display()))?,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            super::follow_config(server, true);
+            // Without a file, start as if `sync-replication` had just been set to its configured value.
+            let is_switched = true;
+            super::follow_config(server, is_switched);
             return Ok(());
         }
         Err(error) => return Err(format!("Cannot read {}: {}", path.display(), reason(&error))),
@@ -54,6 +59,7 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
         if stored.own().active().is_some_and(|record| record.has_member(stored.copy)) {
             log::warning("This node may have lost acknowledged writes in its restart; it has left the in-sync set");
         }
+        // No record lists the new ID, so this node is outside the in-sync set.
         stored.copy = CopyId(server.rng.next_u64());
         stored.proof = None;
     }
@@ -158,6 +164,7 @@ pub(super) fn collect_write_results(cx: &mut SyncContext<'_>) {
     }
 }
 
+/// Submits a new version of the state file if the state has changed, and records its claim.
 pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
     let Some(SyncReplication { saving, stored, .. }) = sync else { return };
     if !saving.is_needed {

@@ -49,6 +49,8 @@ fn is_overdue(server: &Server, since: Option<MonoTime>, now: MonoTime) -> bool {
     since.is_some_and(|since| now.since(since) >= master::request_timeout_us(&server.config))
 }
 
+/// Derives a master's state and its reason. `admission.is_limited` means that synchronous replication applies to this
+/// master, and `admission.is_open` that it holds the in-sync record or needs none.
 fn master_status(server: &Server, sync: &SyncReplication, now: MonoTime, electors: &[Elector]) -> Status {
     if !sync.admission.is_limited {
         return Status { state: State::Off, reason: String::new() };
@@ -99,6 +101,7 @@ fn active_warning(server: &Server, sync: &SyncReplication, record: &Record, now:
     }
 }
 
+/// Whether a quorum of the voters has answered recently, or no answer is overdue.
 fn has_voter_contact(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
     if server.cluster.is_none() {
         // Sentinels are polled every second.
@@ -121,10 +124,13 @@ fn no_quorum(server: &Server) -> String {
     )
 }
 
+/// Explains why a master whose shard has an in-sync record cannot serve requests.
 fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
     let members = record.shown_members();
     let command = takeover_command(server);
-    if sync.saving.file.is_written(sync.saving.file.ordered()) == Some(false) {
+    let latest_version = sync.saving.file.ordered();
+    let has_write_failed = sync.saving.file.is_written(latest_version) == Some(false);
+    if has_write_failed {
         "the state file cannot be written".to_owned()
     } else if let Some(source) = &sync.failed_source {
         format!("this master cannot copy the data of member {source}. Check masterauth and that member's log")
@@ -146,6 +152,7 @@ fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now:
     }
 }
 
+/// Explains why the shard's first in-sync record, which needs an answer from every voter, does not exist yet.
 fn inactive_reason(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
     if sync.saving.file.written() == 0 {
         return "the state file cannot be written".to_owned();
@@ -179,6 +186,7 @@ fn replica_status(cx: &SyncContext<'_>, now: MonoTime) -> Status {
         let reason = "a command from the master has failed here; this replica needs a full sync".to_owned();
         return Status { state: State::OutOfSync, reason };
     }
+    // The membership is None while neither the master nor a quorum of voters has answered.
     match replica::membership(cx, now) {
         Some(true) => Status { state: State::InSync, reason: String::new() },
         None if super::is_member(sync, cx.debug) => Status {

@@ -6,6 +6,9 @@
 //! 4. The source removes its entry when it has lost the slots or was refused. Then the target removes its own.
 //!
 //! Either shard may fail over at any step, since its next master finds the entry in the record.
+//!
+//! `Transfers::announced` holds the newest committed records of the other shards. `Transfers::finishing` holds the
+//! finished imports, each with the epoch that must be durable before this shard takes the slots.
 
 use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
@@ -215,6 +218,7 @@ fn undecided_offers(sync: &SyncReplication, listed: &[String]) -> Vec<ReceivedOf
 
 /// The number of the import with this name, if it is complete and may be finished.
 fn ready_import(slot_moves: &SlotMigrations, name: &str) -> Option<u64> {
+    // Tests set this switch with DEBUG SLOTMIGRATION.
     if slot_moves.prevent_failover {
         return None;
     }
@@ -278,6 +282,7 @@ pub(super) fn announce_ended_offers(cx: &mut SyncContext<'_>, before: &Record, c
     }
 }
 
+/// The offers that `before` contains and `after` does not.
 fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item = &'a Transfer> {
     before
         .transfers

@@ -4,6 +4,10 @@
 //! In a cluster the messages are sent over the bus, and every node stores every shard's register. Under Sentinel the
 //! server opens no connections: it pushes requests to the subscribers of the hello channel, and sentinels reply with
 //! `REPLCONF sync-vote`.
+//!
+//! `stored.own()` is the register of this node's shard, and `active()` is its record unless synchronous replication has
+//! been turned off. A cluster node `is_voter()` if it is a master with slots. On a sentinel, a *group* is a monitored
+//! master's name, and `stored.shards` maps groups to shards. `sync.wake()` schedules a step for the end of the turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +45,8 @@ const ORPHAN_US: u64 = 600_000_000;
 const SHARDS_MAX: usize = 32_768;
 /// Messages are dropped while this many wait for the disk. Proposers repeat their requests.
 const OUTBOX_MAX: usize = 4096;
+/// The reply of a cluster node. Unlike a sentinel's reply, it carries no `SentinelView`.
+const CLUSTER_REPLY: Kind = Kind::Reply(None);
 
 /// Keeps the name of a cluster node's shard up to date.
 pub(super) fn follow_shard(cx: &mut SyncContext<'_>) {
@@ -67,10 +73,12 @@ pub(super) fn merge_own(sync: Option<&mut SyncReplication>, register: &Register)
     }
 }
 
+/// Merges a register into the stored one of `shard`. A change schedules a write of the state file.
 fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
     let has_changed = sync.stored.merge(shard, register);
     if has_changed {
         if shard == sync.stored.shard {
+            // The change shows that the shard is still active, so it must not count as abandoned.
             sync.timers.member_seen_at = sync.timers.stepped_at;
         }
         sync.saving.note_register_change();
@@ -78,7 +86,7 @@ fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
     }
 }
 
-/// Queues a message with this node's register of a shard.
+/// Queues a message with this node's register of a shard. `send_saved` transmits it once that register is on disk.
 fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
     let id = match (&cx.cluster, &cx.sentinel) {
         (Some(cluster), _) => cluster.nodes().myself().id.as_str(),
@@ -206,6 +214,7 @@ fn transmit(server: &mut Server, to: Recipient, message: &Message, now: MonoTime
         }
         Recipient::Node(_) | Recipient::Voters if server.cluster.is_none() => {
             let payload = [SYNC_REPLICATION_PREFIX, &message.emit()].concat();
+            // The message reveals no write, so it waits for no commit.
             messages::publish(server, ChannelKind::Channel, HELLO_CHANNEL, &payload, CommitEpoch::NONE);
         }
         Recipient::Node(id) => {
@@ -292,7 +301,7 @@ pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8
     }
     match message.kind {
         Kind::Request { is_committed, .. } => {
-            send(cx, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
+            send(cx, Recipient::Node(sender.to_string()), &message.shard, CLUSTER_REPLY);
             if is_committed && let Some(record) = message.register.record {
                 let awaits_confirmation =
                     transfer::note_committed(cx.sync_replication.as_deref_mut(), message.shard, record);
@@ -321,7 +330,7 @@ pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
         && let Some(register) = sync.stored.registers.get(&shard)
         && register.active().is_some()
     {
-        send(cx, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
+        send(cx, Recipient::Node(node.to_string()), &shard, CLUSTER_REPLY);
     }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
@@ -330,7 +339,8 @@ pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
     }
 }
 
-/// Handles, on a sentinel, the request of a server that it monitors under the name `group`.
+/// Handles, on a sentinel, the request of a server that it monitors under the name `group`. Stores the server's
+/// register, and replies with the stored one and with this sentinel's view of the group.
 pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, group: &str, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes) else { return };
     let Kind::Request { is_excluded, .. } = message.kind else { return };
@@ -441,6 +451,8 @@ pub(super) fn silent_sentinel(sync: &SyncReplication, now: MonoTime) -> Option<&
     sentinels.find(|(name, is_up)| *is_up && now.since(heard_at(name)) >= SILENCE_US).map(|(name, _)| name.as_str())
 }
 
+/// What each sentinel that has answered recently reports: whether this server is the master, and which sentinels are
+/// up.
 fn sentinel_views(sync: &SyncReplication, now: MonoTime) -> impl Iterator<Item = &SentinelView> {
     let recent = sync.proposer.answers().values().filter(move |answer| now.since(answer.at) < SENTINEL_TRUST_US);
     recent.filter_map(|answer| answer.sentinel.as_ref())
@@ -462,6 +474,7 @@ pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Clust
     let Some(sync) = sync else { return false };
     let in_favor = sentinel_views(sync, now).filter(|view| view.is_master).count();
     let against = sentinel_views(sync, now).filter(|view| !view.is_master).count();
+    // A server that its master has promoted with FAILOVER needs no approval from the sentinels.
     sync.is_successor || in_favor > against
 }
 

@@ -1,4 +1,7 @@
 //! The snapshot that the replicas of a full sync share: when it starts, its format, and its end. `master` sends it.
+//!
+//! A background job writes the snapshot into a `Spool`, a buffer that each replica reads at its own pace.
+//! `Server::sharing` holds the spool while replicas receive it.
 
 use std::io;
 use std::path::Path;
@@ -18,6 +21,7 @@ use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::server::{ClientId, Server};
+use crate::service::replication::DISCARD_OUTPUT;
 use crate::service::replication::{ReplicationContext, dual_channel, full_sync, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
@@ -167,6 +171,7 @@ fn start_snapshot(server: &mut Server, plan: SnapshotPlan) {
     };
     // The snapshot corresponds to the point in the stream between two turns.
     aof::write_now(server);
+    // The stream that follows the snapshot must begin with a SELECT.
     server.propagation.forget_selected();
     let dirty = server.keyspace.dirty;
     if !plan.all_support_slot_imports {
@@ -175,11 +180,13 @@ fn start_snapshot(server: &mut Server, plan: SnapshotPlan) {
             "A replica that does not support atomic slot migration needs a full sync",
         );
     }
+    // The snapshot includes the hidden keys of slot imports in progress ("arrivals").
     let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let path = disk.absolute(Path::new(&format!("temp-{}.replicas.rdb", server.identity.process_id)));
     let (spool, sink) = Spool::new(disk, path, queue, plan.delivery);
-    let mut options = snapshot::rdb_options(server, size.clone(), false);
+    let is_aof_base = false;
+    let mut options = snapshot::rdb_options(server, size.clone(), is_aof_base);
     adapt_options(server, &plan, &mut options);
     let writer = RdbWriter::new(options, Box::new(ToReplicas(sink)));
     let writer: Box<dyn PieceSink> = if plan.requirements.wants_keys {
@@ -193,7 +200,8 @@ fn start_snapshot(server: &mut Server, plan: SnapshotPlan) {
         log::warning(&format!("Cannot start a snapshot for replicas: {why}"));
         return;
     }
-    server.sharing = Some(Sharing { spool, mark: server.rng.hex_digits(40), is_whole: false });
+    let eof_mark = server.rng.hex_digits(40);
+    server.sharing = Some(Sharing { spool, mark: eof_mark, is_whole: false });
     begin_transfers(server, &plan);
 }
 
@@ -204,13 +212,16 @@ fn adapt_options(server: &Server, plan: &SnapshotPlan, options: &mut RdbOptions)
     if plan.skips_compression {
         options.compression = Compression::None;
     }
+    // `Exact` keeps all internal state of module values. `Settled` writes them as Redis would save them.
     options.fidelity = if plan.all_are_russet { Fidelity::Exact } else { Fidelity::Settled };
     options.omits_module_types = requirements.is_valkey;
+    // The header lists the slot imports in progress.
     options.arrivals = import::arrivals(server);
     if !requirements.wants_functions {
         options.functions.clear();
         options.catalog = Default::default();
     }
+    // The first AUX field is the server's version.
     options.aux[0] = match requirements.form {
         Form::Valkey => snapshot::version_aux(RdbDialect::Valkey),
         Form::Redis | Form::Redis70 => snapshot::version_aux(RdbDialect::Redis),
@@ -233,6 +244,7 @@ fn begin_transfers(server: &mut Server, plan: &SnapshotPlan) {
             reader: SpoolReader::default(),
             by_length: !server.config.repl_diskless_sync || !replica.capa_eof,
             has_begun: false,
+            // The bytes sent so far and the time of that progress serve to detect a stalled transfer.
             taken: (0, server.now.mono),
         });
         replica.cursor = offset;
@@ -282,7 +294,8 @@ fn form_for(replica: &Replica, exceeds_redis_7_0: bool) -> Form {
     if exceeds_redis_7_0 { Form::Redis } else { Form::Redis70 }
 }
 
-/// The value of the field `BEGAN_EMPTY`.
+/// The value of the AUX field `BEGAN_EMPTY`: all replication IDs of a process that started without data, separated by
+/// commas. A replica uses them to detect a master that has lost its data.
 fn began_empty(server: &Server) -> String {
     let replication = &server.replication;
     if !replication.began_empty {
@@ -349,7 +362,7 @@ pub fn drop_snapshot(cx: &mut ReplicationContext<'_>) {
 
 fn disconnect_receivers(cx: &mut ReplicationContext<'_>) {
     for client in receivers(cx.replication) {
-        cx.clients.close(cx.actions, client, false);
+        cx.clients.close(cx.actions, client, DISCARD_OUTPUT);
     }
 }
 

@@ -10,9 +10,15 @@ use crate::replication::sync_replication::wire::Ack;
 use crate::server::{Action, ClientId};
 use crate::service::replication::ReplicationContext;
 
+/// Opens the acknowledgement link if it is wanted and an attempt is due. This second connection to the master also
+/// carries the master's heartbeats and access hints.
 pub(super) fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
     let Some(master) = cx.replication.master.as_deref_mut() else { return };
-    let is_wanted = master.proves_sync || master.ack_link.is_requested;
+    // In a cluster, a clean EOF of the stream can prove that this replica has all acknowledged writes (`in_sync`).
+    // Unread acknowledgements on the stream's connection would turn a dying master's EOF into a reset.
+    let needs_clean_eof = master.proves_sync;
+    let is_requested_by_master = master.ack_link.is_requested;
+    let is_wanted = needs_clean_eof || is_requested_by_master;
     if !master.is_up() || !is_wanted || !master.ack_link.is_due(cx.now.mono) {
         return;
     }
@@ -23,6 +29,7 @@ pub(super) fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
     cx.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
+/// The state of the acknowledgement link, if `link` is that link.
 pub(super) fn ack_link_of(replication: &mut Replication, link: LinkId) -> Option<&mut AckLink> {
     replication.master.as_mut().map(|master| &mut master.ack_link).filter(|acks| acks.link == Some(link))
 }
@@ -42,6 +49,7 @@ pub fn acknowledge_sync(cx: &mut ReplicationContext<'_>, ack: Ack) {
 /// Sends `REPLCONF ACK offset [FACK fsynced-offset] [SYNC ack]`, if the link to the master is up.
 pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {
     let Some(master) = cx.replication.master.as_mut().filter(|master| master.is_up()) else { return };
+    // Choose between the acknowledgement link and the stream's link.
     let Some(link) = master.ack_link.route(cx.now.mono, master.link) else { return };
     debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");
     master.acked_offset = offset;

@@ -1,4 +1,7 @@
 //! Expiry of the keys that clients have written to a writable replica.
+//!
+//! `Replication::own_expiring` lists those keys as pairs of database and name. `own_expired_to` is the cursor in that
+//! list.
 
 use std::ops::Bound;
 

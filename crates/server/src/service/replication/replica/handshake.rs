@@ -8,10 +8,13 @@ use crate::server::sync_replication::SyncReplication;
 use crate::service::replication::{ReplicationContext, lost_data};
 use crate::service::sync_replication;
 
+/// Collects everything that this replica sends in its handshake: credentials, address, capabilities, and the arguments
+/// of PSYNC.
 pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
     let offers = lost_data::offers(cx);
     let config = cx.config;
     let is_failover = matches!(cx.replication.failover, Failover::InProgress { .. });
+    // `may_try_second` is false after repeated failures of dual-channel syncs.
     let may_use_dual_channel = !is_failover
         && !offers.is_recovering
         && cx.replication.master.as_ref().is_some_and(|master| master.may_try_second());
@@ -39,6 +42,7 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
             stream_token(cx),
         ),
         is_member: is_member || offers.is_recovering,
+        // The pair offers Redis's and Valkey's dual-channel protocol, in this order.
         second_connection: (
             may_use_dual_channel && config.repl_rdb_channel,
             may_use_dual_channel && config.dual_channel_replication_enabled,
@@ -51,6 +55,7 @@ pub(super) fn needs_repair(sync: Option<&SyncReplication>, replication: &Replica
     replication.has_failed_command && sync.is_some_and(SyncReplication::has_in_sync_set)
 }
 
+/// The part of the greeting that identifies this node and its intended master. None outside a cluster.
 fn cluster_greeting(cx: &ReplicationContext<'_>) -> Option<ClusterGreeting> {
     let nodes = cx.cluster.as_ref()?.nodes();
     Some(ClusterGreeting {
@@ -70,6 +75,8 @@ fn stream_token(cx: &ReplicationContext<'_>) -> String {
 /// The replication ID to send in PSYNC. After a restart this is the ID in the files, as long as nothing was written
 /// under the current ID. That does not apply after REPLICAOF NO ONE, which operators use to force a full sync.
 fn known_replid(replication: &Replication) -> &str {
+    // `second_repl_offset` is the first offset under the current ID.
     let is_unused = replication.log.end().0 as i64 + 1 == replication.second_repl_offset;
-    if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
+    let is_restored_from_files = replication.restored_db.is_some();
+    if is_unused && is_restored_from_files { &replication.replid2 } else { &replication.replid }
 }

@@ -1,4 +1,8 @@
 //! The link to the master: connecting, reading, closing, and the steps that its state machine requests.
+//!
+//! There are up to three links. `Master::link` normally carries the handshake, the snapshot and the stream. While a
+//! dual-channel sync transfers its snapshot on that link, `Master::early` holds the stream's link and buffers the
+//! stream. `Master::ack_link` carries acknowledgements, heartbeats and access hints.
 
 use crate::base::link::{LinkEnd, LinkId};
 use crate::base::log;
@@ -32,6 +36,7 @@ pub fn reconnect_now(server: &mut Server) {
     }
 }
 
+/// Starts connecting to the master, if there is no link and the retry delay has passed.
 pub(crate) fn connect_if_due(server: &mut Server) {
     // Do not connect while shutting down. A master that the sentinels replaced during its shutdown is ahead of its
     // successor, and would start a full sync.
@@ -99,11 +104,12 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     if end == LinkEnd::Eof {
+        // A clean EOF may prove that this replica has all acknowledged writes (`in_sync`).
         master.has_eof = true;
     }
     if !master.has_ended && has_commands(master) {
         // Execute the buffered commands before giving up the link: a master that died may have sent its last writes
-        // only to this replica.
+        // only to this replica. `stream::apply` then calls this function again.
         master.has_ended = true;
         return;
     }
@@ -147,7 +153,8 @@ fn sync_buffer_bytes_max(config: &Config) -> usize {
 /// Should this link to the master be read? Not while a snapshot is loading, or while too many commands await execution.
 pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
-    let is_loading_dual_channel = master.phase == Phase::Loading && master.early.way.is_some();
+    let is_dual_channel = master.early.way.is_some();
+    let is_loading_dual_channel = master.phase == Phase::Loading && is_dual_channel;
     if master.early.link == Some(link) || is_loading_dual_channel {
         return master.early.bytes() < sync_buffer_bytes_max(&server.config);
     }
@@ -197,11 +204,12 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
         for step in steps {
             apply_step(server, link, step);
         }
-        note_full(&mut server.replication, &server.config);
+        log_if_sync_buffer_full(&mut server.replication, &server.config);
         return;
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
+    // The master refuses a replica whose `cluster-pinned-databases` differs from its own.
     if master.has_pinning_conflict()
         && let Some(cluster) = server.cluster.as_deref_mut()
     {
@@ -217,10 +225,12 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     failover::note_answer(&mut server.replication, &mut server.pause, server.now.mono);
 }
 
+/// Executes an action that the link's state machine has requested.
 fn apply_step(server: &mut Server, link: LinkId, step: Step) {
     match step {
         Step::Send(bytes) => server.actions.push(Action::Send { link, bytes }),
         Step::SendForStream(bytes) => {
+            // This DEBUG switch lets tests suspend the process before it requests the stream.
             if server.debug.pause_before_stream {
                 server.debug.pause_before_stream = false;
                 server.host.stop_process();
@@ -255,6 +265,7 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
             lost_data::handle_empty_master(&mut ReplicationContext::of(server), uptime_us, has_keys);
         }
         Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
+        // The target of FAILOVER is a master already, so reconnect with an ordinary PSYNC.
         Step::TakenOver => {
             failover::complete(&mut server.replication, &mut server.pause, server.now.mono);
             disconnect(server);
@@ -273,7 +284,7 @@ fn open_second_connection(cx: &mut ReplicationContext<'_>) {
 }
 
 /// Logs once that the stream buffer has filled up during a full sync, so the master must keep the rest.
-fn note_full(replication: &mut Replication, config: &Config) {
+fn log_if_sync_buffer_full(replication: &mut Replication, config: &Config) {
     let max = sync_buffer_bytes_max(config);
     if let Some(master) = &mut replication.master
         && master.early.bytes() >= max
@@ -284,7 +295,8 @@ fn note_full(replication: &mut Replication, config: &Config) {
     }
 }
 
-/// Resumes the stream after a partial resync.
+/// Resumes the stream after a partial resync. If the master reports a new replication ID, this server adopts it, and
+/// disconnects its own replicas so that they learn it too.
 fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
     cx.replication.began_empty = false;
     if let Some(replid) = replid
@@ -329,6 +341,7 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
     if let Some(cluster) = &mut cx.cluster {
         cluster.note_master_link_up(is_member);
     }
+    // The current offset counts as fsynced once the AOF is fsynced up to this point.
     cx.replication.note_applied(cx.propagation.offset());
     acknowledge(cx);
     connect_ack_link_if_due(cx);

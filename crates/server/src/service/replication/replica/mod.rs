@@ -31,6 +31,7 @@ const SECOND_US: u64 = 1_000_000;
 
 /// Periodic work: connections, acknowledgements and timeouts.
 pub fn cron(server: &mut Server) {
+    // A writable replica itself expires the keys that its clients have written.
     if !server.replication.own_expiring.is_empty() {
         expire_own_keys(&mut server.replication, &mut server.keyspace, server.now.unix());
         deliver::after_command(server);
@@ -80,7 +81,8 @@ fn acknowledge_if_due(server: &mut Server) {
     // Acknowledge when the stream has stopped advancing. A master that pauses writes for a FAILOVER sends nothing more,
     // and a Redis master does not request an acknowledgement.
     let is_connected = master.phase == Phase::Connected;
-    let is_stream_idle = master.looked_at_offset == offset;
+    let offset_at_last_cron = master.looked_at_offset;
+    let is_stream_idle = offset_at_last_cron == offset;
     master.looked_at_offset = offset;
     let owes_final_ack = is_connected && is_stream_idle && offset != master.acked_offset;
     let is_due = now.since(master.last_ack) >= SECOND_US || owes_final_ack;
@@ -93,7 +95,8 @@ fn acknowledge_if_due(server: &mut Server) {
     } else if server.persistence.loading.is_some()
         && let Some(link) = master.link
     {
-        // A newline serves as a keepalive while the snapshot is loading.
+        // A newline serves as a keepalive while the snapshot is loading. A dual-channel sync sends it on the
+        // stream's link.
         let link = master.early.link.unwrap_or(link);
         server.actions.push(Action::Send { link, bytes: b"\n".to_vec() });
     }

@@ -34,9 +34,11 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
     master.db = db;
     server.replication.master = Some(Box::new(master));
-    server.host.set_replica(true, &server.config);
+    let is_replica = true;
+    server.host.set_replica(is_replica, &server.config);
     sync_replication::update_write_restrictions(server);
     server.update_write_restrictions();
+    // Recompute whether writes are propagated and replies are held.
     aof::follow(server);
 }
 
@@ -51,7 +53,8 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
         let awaits_keys = !block.keys.is_empty();
         let has_executed = block.timeout_reply.is_afterwards();
         let gets_cluster_redirect = awaits_keys && server.cluster.is_some();
-        if has_executed || client.awaits_exit() || gets_cluster_redirect {
+        let is_in_shutdown_command = client.awaits_exit();
+        if has_executed || is_in_shutdown_command || gets_cluster_redirect {
             continue;
         }
         let error = if awaits_keys && client.capa_redirect { &redirect } else { UNBLOCKED };
@@ -86,7 +89,8 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     let offset = aux_field(report, b"repl-offset").and_then(|offset| parse_offset(&offset));
     let replid = aux_field(report, b"repl-id").filter(|replid| replid.len() == 40);
     let (Some(replid), Some(offset)) = (replid, offset) else { return };
-    if server.replication.is_active {
+    let has_log_already = server.replication.is_active;
+    if has_log_already {
         return;
     }
     let db = stream_db(&server.keyspace, report);
@@ -103,7 +107,9 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
             server.replication.restored_db = Some(db);
             server.replication.shift_replid(&mut server.rng);
             server.replication.alone_since = Some(server.now.mono);
+            // Recompute whether writes are propagated and replies are held.
             aof::follow(server);
+            // Map the offsets of locally propagated writes to those of the replication stream.
             history::align(&mut server.replication, &server.propagation);
         }
     }
@@ -130,7 +136,8 @@ pub fn promote(server: &mut Server) {
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a promotion");
     server.replication.restored_db = None;
     leave_master(server);
-    server.host.set_replica(false, &server.config);
+    let is_replica = false;
+    server.host.set_replica(is_replica, &server.config);
     let has_intact_history =
         server.replication.has_history && !needs_repair(server.sync_replication.as_deref(), &server.replication);
     server.replication.has_history = true;
@@ -152,7 +159,9 @@ pub fn promote(server: &mut Server) {
     // Disconnect the replicas, so that they reconnect and learn the new replication ID.
     master::disconnect_all(&mut ReplicationContext::of(server));
     server.propagation.forget_selected();
+    // Recompute whether writes are propagated and replies are held.
     aof::follow(server);
+    // Map the offsets of locally propagated writes to those of the replication stream.
     history::align(&mut server.replication, &server.propagation);
     server.replication.has_failed_command = false;
     sync_replication::update_write_restrictions(server);
@@ -166,14 +175,18 @@ pub fn promote(server: &mut Server) {
 pub fn drop_copy(server: &mut Server) {
     disconnect(server);
     import::forget_replicated(&mut MigrationContext::of(server));
-    let deleted_keys = server.keyspace.flush(None, true);
+    let all_databases = None;
+    let is_lazy = true;
+    let deleted_keys = server.keyspace.flush(all_databases, is_lazy);
     server.keyspace.dirty += deleted_keys as u64;
     server.replication.has_history = false;
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     promote(server);
+    // Propagate FLUSHALL instead of the command that is being executed.
     server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
 }
 
+/// Aborts any full sync, closes the links, and forgets the master.
 fn leave_master(server: &mut Server) {
     // The list of locally written keys with a TTL is obsolete: a master expires them like any other key, and data
     // loaded from another master does not contain them.

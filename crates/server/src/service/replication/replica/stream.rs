@@ -1,4 +1,7 @@
 //! Execution of the master's stream, which is suspended while the replica cannot write to disk.
+//!
+//! `Master::stream` holds the received commands. `Master::early` holds those that arrived during a dual-channel sync,
+//! and refills `stream` afterwards. A *unit* is a group of commands that is propagated atomically.
 
 use russet_protocols::internal::Feature;
 use smallvec::SmallVec;
@@ -41,7 +44,8 @@ struct AppliedSlice {
     wants_ack_link: bool,
 }
 
-/// Executes the received part of the stream for one time slice.
+/// Executes the received part of the stream for one time slice. Also starts loading a snapshot whose file is complete,
+/// and closes a link that was killed, has ended, or needs a full sync.
 pub fn apply(server: &mut Server) {
     full_sync::load_if_written(server);
     let must_disconnect = handle_kill(&mut ReplicationContext::of(server));
@@ -101,7 +105,7 @@ fn apply_stream(server: &mut Server) {
         client.commands_processed += slice.command_count as u64;
         db = client.db.0;
     }
-    // Replicas of this server receive the bytes unchanged.
+    // Move the executed bytes from the buffer to the log, so that replicas of this server receive them unchanged.
     stream.forget(slice.end_position, |bytes| {
         let has_propagated_same_bytes = server.propagation.since(propagated) == Some(bytes);
         if !has_propagated_same_bytes {
@@ -120,6 +124,7 @@ fn apply_stream(server: &mut Server) {
     if slice.wants_ack_link {
         connect_ack_link_if_due(&mut ReplicationContext::of(server));
     }
+    // The new offset counts as fsynced once the AOF is fsynced up to this point.
     server.replication.note_applied(server.propagation.offset());
     master::wake_replicas(server);
     if slice.has_refused_write
@@ -284,11 +289,12 @@ fn is_paused(server: &Server) -> bool {
     server.pause.is_by_client() && server.replication.master.as_ref().is_some_and(|master| !master.has_ended)
 }
 
+/// Whether the link is up, and received commands await execution.
 pub(super) fn has_commands(master: &Master) -> bool {
     master.is_up() && (master.stream.has_more() || master.early.bytes() > 0)
 }
 
-/// Executes one command of the master.
+/// Executes one command of the master. Counts it in the statistics, and propagates it to the AOF.
 fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<(), CommandError> {
     let id = crate::dispatch::find_command(server, argv)?;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
@@ -298,6 +304,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
+    // This is an ordinary replay, except that a write to a slot being imported goes to the import's hidden keys.
     let result = import::replay(server, index, id, argv, &[]);
     server.update_write_restrictions();
     server.stats.total_commands_processed += 1;
