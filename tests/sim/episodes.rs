@@ -407,3 +407,11 @@ fn a_seed_replays_the_whole_trace() {
     assert_eq!(traces, [76, 77, 78].map(run));
     assert_ne!(traces[0], traces[1]);
 }
+
+#[test]
+fn a_seed_replays_a_history_in_which_sentinels_read_info() {
+    let trace = || crate::sync::Scene::sentinels(1, Files::Aof, 1).world.trace();
+    // As above, the first run builds tables.
+    trace();
+    assert_eq!(trace(), trace());
+}

@@ -11,6 +11,7 @@ use crate::base::disk_budget::{Content, DiskBudget};
 use crate::base::rng::Rng;
 use crate::base::temp_file::TempFile;
 use crate::resp::{Output, Reply};
+use crate::storage::alloc::AllocatorStats;
 use crate::storage::dict::Dict;
 use crate::storage::listpack::Order;
 use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
@@ -48,6 +49,9 @@ macro_rules! workspace_methods {
 }
 
 workspace_methods! {
+    AllocatorStatsMethods for AllocatorStats {
+        fn for_info() -> AllocatorStats;
+    }
     DictMethods for Dict {
         fn shrink_to_fit(self: &mut Self);
     }

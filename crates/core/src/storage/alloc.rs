@@ -319,6 +319,14 @@ pub struct AllocatorStats {
     pub retained: usize,
 }
 
+impl AllocatorStats {
+    /// The statistics that INFO reports. A simulated node reports zeros, because the real figures cover all nodes of the
+    /// process, and would make two runs of one seed differ.
+    pub(crate) fn for_info() -> AllocatorStats {
+        if IS_SIMULATOR.get() { AllocatorStats::default() } else { allocator_stats() }
+    }
+}
+
 /// Reads the allocator's statistics. This first refreshes them by advancing jemalloc's epoch, which takes a few
 /// microseconds.
 #[cfg(not(any(miri, fuzzing)))]

@@ -3,6 +3,7 @@
 
 use crate::base::host::ProcessFacts;
 use crate::base::time::MonoTime;
+use crate::prelude::*;
 use crate::server::Server;
 use crate::storage::alloc::{self, AllocatorStats};
 
@@ -27,7 +28,7 @@ impl ProcessSample {
         };
         let sample = server.ext().process_sample.filter(is_current).unwrap_or_else(|| ProcessSample {
             process: server.host.process_facts(),
-            allocator: alloc::allocator_stats(),
+            allocator: AllocatorStats::for_info(),
             at,
             used_memory,
         });
