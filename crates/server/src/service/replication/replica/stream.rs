@@ -195,7 +195,8 @@ fn execute_slice(
                 }
             }
             Some(name) if name.eq_ignore_ascii_case(b"ping") => {
-                if argv.get(1) == Some(&LINK_REQUEST) {
+                let is_link_request = argv.get(1) == Some(&LINK_REQUEST);
+                if is_link_request {
                     slice.wants_ack_link = true;
                 }
             }
