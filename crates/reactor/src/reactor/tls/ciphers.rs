@@ -46,17 +46,20 @@ fn words_of(list: &str) -> impl Iterator<Item = &str> {
     list.split([':', ',', ' ']).filter(|word| !word.is_empty())
 }
 
-/// The suites of TLS 1.2 that a list in OpenSSL's format selects: plain words add suites, `-` and `!` remove them, `+`
-/// moves them to the end. Unknown suites are ignored.
+/// The suites of TLS 1.2 that a list in OpenSSL's format selects: plain words add suites, `-` removes them, `!` bans
+/// them from the whole list, and `+` moves them to the end. Unknown suites are ignored.
 pub(super) fn tls12_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
     let list_or_default = if words_of(list).next().is_none() { "DEFAULT" } else { list };
     let mut chosen: Vec<&str> = Vec::new();
+    let mut bans: Vec<&str> = Vec::new();
     for word in words_of(list_or_default) {
         // Commands such as `@STRENGTH` select no suites.
         if word.starts_with('@') {
             continue;
         }
-        if let Some(selector) = word.strip_prefix(['-', '!']) {
+        if let Some(selector) = word.strip_prefix('!') {
+            bans.push(selector);
+        } else if let Some(selector) = word.strip_prefix('-') {
             chosen.retain(|name| !is_selected(name, selector));
         } else if let Some(selector) = word.strip_prefix('+') {
             let moved: Vec<&str> = chosen.extract_if(.., |name| is_selected(name, selector)).collect();
@@ -68,6 +71,9 @@ pub(super) fn tls12_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, Stri
                 }
             }
         }
+    }
+    for selector in bans {
+        chosen.retain(|name| !is_selected(name, selector));
     }
     if chosen.is_empty() {
         return Err(format!("Failed to configure ciphers: {list}"));
@@ -87,7 +93,7 @@ fn is_selected(name: &str, selector: &str) -> bool {
 /// Is `word` the name of this suite, or of a group that contains it?
 fn is_of_group(name: &str, word: &str) -> bool {
     let part = match word {
-        "DEFAULT" | "ALL" | "HIGH" | "COMPLEMENTOFDEFAULT" | "TLSv1.2" | "AEAD" => return true,
+        "DEFAULT" | "ALL" | "HIGH" | "TLSv1.2" | "AEAD" => return true,
         "kECDHE" | "kEECDH" | "EECDH" | "ECDH" => "ECDHE",
         // This server has no suites with RSA key exchange or with a separate digest.
         "RSA" | "kRSA" | "SHA" | "SHA1" | "SHA256" | "SHA384" => return false,
@@ -139,6 +145,9 @@ mod tests {
         assert_eq!(tls12("HIGH:!RSA:!SHA256:!SHA384:!kRSA"), all);
         assert_eq!(tls12("ECDH+AESGCM"), tls12("AESGCM"));
         assert_eq!(tls12("aRSA").len(), 3);
+        assert_eq!(tls12("AESGCM:!AES128:AESGCM"), tls12("AES256"));
+        assert_eq!(tls12("AESGCM:-AES128:AESGCM").len(), 4);
+        assert_eq!(tls12("ALL:!COMPLEMENTOFDEFAULT"), all);
         assert_eq!(tls12_suites("AES128-SHA256").err().as_deref(), Some("Failed to configure ciphers: AES128-SHA256"));
         assert!(tls12_suites("ALL:-ALL").is_err());
     }
