@@ -147,6 +147,7 @@ pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, ha
     let at = candidates.partition_point(|candidate| candidate.score < score);
     if is_full {
         debug_assert!(at > 0, "the key scores higher than the worst candidate");
+        // Drop the worst candidate, at index 0, by shifting the other lower-scoring ones down.
         candidates.copy_within(1..at, 0);
         candidates[at - 1] = Candidate { score, db, hash };
     } else {
@@ -182,11 +183,14 @@ impl EvictionPolicy {
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now) + u64::from(!entry.has_short_value()),
             VictimOrder::Lfu => {
                 let frequency = u64::from(lru::lfu_counter(entry.lru(), keyspace_policy, now));
+                // A lower frequency gives a higher score. It is stored above the eight tie bits.
                 // All tie bits are set, so that a key that is scored again never falls below its randomized sample
                 // score unless its frequency has risen.
                 ((255 - frequency) << 8) | LFU_TIE_BITS
             }
+            // An earlier expiry is further from the maximum time, so it scores higher.
             VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
+            // These policies choose their victims without this score.
             VictimOrder::Random | VictimOrder::Queues | VictimOrder::Adaptive => 0,
         }
     }
@@ -400,8 +404,10 @@ fn table_attempts(db: &DbState, volatile_only: bool) -> usize {
     // One key in `rarity` is evictable.
     let rarity = db.table().len() / db.evictable(volatile_only);
     if rarity <= RARITY_MAX {
+        // This many single samples find 32 evictable keys on average, so they almost never find none.
         32 * rarity
     } else if db.blessed(volatile_only) > 0 {
+        // The expiry index cannot tell blessed keys from others, so the table must be searched anyway.
         BLESSED_BATCHES_MAX
     } else {
         0

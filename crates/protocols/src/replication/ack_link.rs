@@ -66,6 +66,7 @@ impl AckLink {
         while may_be_complete && let Some(end) = memchr::memchr(b'\n', rest) {
             let line = rest[..end].trim_ascii_end();
             let mut after = &rest[end + 1..];
+            // The master must send nothing before the handshake.
             let replies_left = self.replies_left?;
             if replies_left > 0 {
                 if line != b"+OK" {

@@ -250,6 +250,7 @@ impl Log {
     ) -> io::Result<()> {
         self.take_written()?;
         let blocks_end = self.blocks_start + (self.blocks.len() * BLOCK_BYTES) as u64;
+        // The last block always stays in memory, because it may not be full yet.
         let memory_max = memory_max.max(BLOCK_BYTES) as u64;
         loop {
             let queued_end = self.overflow.as_ref().map_or(self.blocks_start, |overflow| overflow.queued_end);
@@ -263,6 +264,7 @@ impl Log {
                 written_end: queued_end,
                 writing: Writing::from(queued_end),
             });
+            // The disk's queue is full, so a later call continues.
             if queued_end - overflow.written_end >= QUEUED_BYTES_MAX {
                 return Ok(());
             }
@@ -305,6 +307,7 @@ impl Log {
         overflow.queued_end = end;
         overflow.writing = Writing::from(end);
         overflow.files.retain(|file| file.start <= end);
+        // If all written blocks have been discarded meanwhile, the files are useless, and the retry starts a new one.
         if end <= self.blocks_start {
             self.overflow = None;
         }
@@ -330,6 +333,7 @@ impl Log {
             self.forgotten.pop_front();
         }
         let Some(overflow) = &mut self.overflow else { return };
+        // Once all spilled blocks are discarded, no file is needed.
         if overflow.queued_end <= self.blocks_start {
             self.overflow = None;
             return;

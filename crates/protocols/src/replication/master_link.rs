@@ -162,7 +162,8 @@ pub struct Master {
     pub db: u16,
     /// The ID of the client that executes the commands of the replication stream.
     pub client: Option<u64>,
-    /// Whether the dataset came from this master. False until the first sync after REPLICAOF.
+    /// Whether the dataset came from this master. False until the first sync after REPLICAOF. Only if it is true does
+    /// the replica refuse to sync with a master that has restarted empty, because that master has then lost these data.
     pub is_trusted_with_data: bool,
     pub refusal: Refusal,
     /// Whether a safety copy of the dataset must be saved before the next sync.
@@ -172,7 +173,8 @@ pub struct Master {
     pub has_yielded: bool,
     /// Did the master refuse the last PSYNC because it pins other databases?
     pub(crate) has_pinning_conflict: bool,
-    /// Whether an operator chose this master explicitly, in which case it may belong to any shard.
+    /// Whether an operator, and not a sentinel, chose this master with REPLICAOF, in which case it may belong to any
+    /// shard. It is cleared when the link comes up.
     pub is_operators_choice: bool,
     /// Set while this server is a restarted master that recovers its data from a member of its in-sync set. The value
     /// is the offset at which the copy is complete.
@@ -290,6 +292,7 @@ impl Master {
 
     /// Does this replica keep its data instead of syncing with a master that lacks them?
     pub fn is_refused(&self, now: MonoTime) -> bool {
+        // The master has less data and awaits this replica's election, may belong to another shard, or restarted empty.
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
@@ -360,9 +363,11 @@ impl Master {
             // Count the link as down since the last input: this replica lacks the master's later writes, even if it
             // noticed the failure only afterwards.
             self.down_since = Some(self.last_io);
+            // The EOF proves nothing if unapplied bytes remain, because they are discarded below.
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;
         }
+        // Once the snapshot has arrived, the second link has worked, so a later failure does not count against it.
         let has_dual_channel_failed = self.uses_dual_channel() && !self.is_up() && self.phase != Phase::Loading;
         self.failures_with_second =
             if has_dual_channel_failed { self.failures_with_second.saturating_add(1) } else { 0 };
@@ -404,6 +409,8 @@ impl Master {
     /// Schedules a full sync after a replicated command has failed. It starts immediately, unless the previous such
     /// sync was recent.
     pub fn schedule_repair(&mut self, now: MonoTime) {
+        // A link that has lasted longer than the longest delay shows that the last repair worked, so the backoff
+        // restarts.
         if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US_MAX) {
             self.repairs = 0;
         }
@@ -414,6 +421,8 @@ impl Master {
 
     /// Has nothing been received for longer than `timeout_us`?
     pub fn is_silent(&self, now: MonoTime, timeout_us: u64) -> bool {
+        // Loading does not count as silence, because a master may send nothing until the replica has loaded the
+        // snapshot.
         self.link.is_some() && self.phase != Phase::Loading && now.since(self.last_io) > timeout_us
     }
 

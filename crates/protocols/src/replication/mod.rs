@@ -247,6 +247,7 @@ impl Replication {
     /// `propagated`.
     pub fn note_applied(&mut self, propagated: PropagationOffset) {
         let applied = AppliedOffset { propagated, stream: self.log.end() };
+        // Replacing the last pair of a full queue is safe: its offset is only reported as durable later.
         match self.applied.back_mut() {
             Some(last) if last.propagated == propagated || self.applied_is_full => *last = applied,
             _ => self.applied.push_back(applied),
@@ -291,6 +292,7 @@ impl Replication {
             self.earlier_replids.truncate(EARLIER_REPLIDS_MAX - 1);
             self.earlier_replids.push_front(EarlierReplid { replid: second, end: self.second_repl_offset });
         }
+        // As in PSYNC, this offset counts from one: it names the first byte that is written under the new ID.
         self.second_repl_offset = self.log.end().0 as i64 + 1;
     }
 
@@ -375,6 +377,7 @@ impl Replication {
         // Drop retained offsets that are outside the log, as after a change of history.
         let log = &self.log;
         self.places.retain(|place| log.has(place.offset));
+        // A replica forwards its master's stream verbatim, so it cannot add requests for acknowledgements.
         let requests_acks = self.master.is_none();
         // With the minimum backlog, sent bytes are not kept for the case that a connection breaks.
         let keeps_sent_bytes = backlog_bytes > BACKLOG_MIN;

@@ -309,6 +309,7 @@ impl Replica {
     /// The window is unbounded for a replica that may never acknowledge, such as a tool that only reads.
     pub fn window_end(&self, asks: bool) -> ReplOffset {
         let has_acknowledged = self.ack_offset > self.joined_at;
+        // Russet acknowledges without being asked. Other replicas must be asked, and must have shown that they answer.
         let will_acknowledge = self.capa_russet || (asks && has_acknowledged);
         if !will_acknowledge || !self.is_online() {
             return ReplOffset::MAX;
@@ -337,6 +338,7 @@ impl Replica {
     /// requests acknowledgements, as in `window_end`.
     pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
+            // Without a send window, nothing bounds the unacknowledged bytes, so only the latest of them are retained.
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
                 // A replica without PSYNC2 is assumed to be a tool, for which less of the log is retained.
                 let kept = if self.capa_psync2 { GATHERED_MAX } else { UNAPPLIED_MAX };
@@ -383,7 +385,9 @@ impl Replica {
 
     /// Does INFO list this connection? The RDB channel of a Redis replica is not listed separately.
     pub fn is_listed(&self) -> bool {
-        self.is_attached() && (self.version.is_some() || !matches!(self.channel, Channel::Snapshot(_)))
+        let is_valkey = self.version.is_some();
+        let is_rdb_channel = matches!(self.channel, Channel::Snapshot(_));
+        self.is_attached() && (is_valkey || !is_rdb_channel)
     }
 
     /// Seconds since the replica was last heard from.

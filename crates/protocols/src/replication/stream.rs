@@ -81,7 +81,9 @@ impl Stream {
 
     /// Whether more commands may be ready to apply. Unparsed bytes count as such.
     pub fn has_more(&self) -> bool {
-        self.taken < self.multi.unwrap_or(self.commands.len()) || self.has_unparsed_bytes
+        // The commands from an unfinished MULTI on are not ready until its EXEC arrives.
+        let ready_count = self.multi.unwrap_or(self.commands.len());
+        self.taken < ready_count || self.has_unparsed_bytes
     }
 
     /// Discards everything.
@@ -125,11 +127,15 @@ impl Stream {
     /// Reserves the space for a huge, incomplete argument at once. Growing by doubling would leave as much memory again
     /// in freed buffers, which stay resident.
     fn reserve_for_argument(&mut self, start: usize, end: usize) {
+        // `start` is also the number of bytes before the argument. One doubling suffices for an argument shorter than
+        // that.
         let is_huge = end - start > BYTES_KEPT.max(start);
         // A length alone must not allocate memory, so a sixteenth of the bytes has to arrive first.
         let is_credible = self.bytes.len() > end / 16;
         if is_huge && is_credible && end > self.bytes.capacity() {
-            self.bytes.reserve_exact(end + end / 16 - self.bytes.len());
+            // The margin is for the commands that follow, which would otherwise double the buffer.
+            let capacity = end + end / 16;
+            self.bytes.reserve_exact(capacity - self.bytes.len());
         }
     }
 
@@ -177,10 +183,12 @@ impl Stream {
     /// the line, or None if the line is incomplete.
     fn number(&self, sign: u8) -> Result<Option<(u64, usize)>, Garbled> {
         let rest = &self.bytes[self.parsed..];
+        // A valid header is shorter than 32 bytes, so the search ends there.
         let Some(end) = memchr::memchr(b'\n', &rest[..rest.len().min(32)]) else {
             return if rest.len() >= 32 { Err(Garbled) } else { Ok(None) };
         };
         let digits = rest[..end].strip_prefix(&[sign]).and_then(|line| line.strip_suffix(b"\r")).ok_or(Garbled)?;
+        // Most numbers have one or two digits, which are converted directly for speed.
         let number = match *digits {
             [ones @ b'0'..=b'9'] => u64::from(ones - b'0'),
             [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => u64::from((tens - b'0') * 10 + (ones - b'0')),

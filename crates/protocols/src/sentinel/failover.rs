@@ -210,6 +210,8 @@ impl Sentinel {
             reason,
             has_master_lost_data,
         });
+        // The pause before another attempt counts from this time. Its random part keeps sentinels from retrying
+        // together.
         master.last_failover = Some(now.plus_us(delay));
         let text = master.text(&self.names);
         self.emit_event(name, "+new-epoch", &epoch.to_string());
@@ -243,6 +245,7 @@ impl Sentinel {
     /// Votes for the first candidate that asks in an epoch. Returns the candidate and the epoch of this sentinel's
     /// latest vote for the master `name`.
     pub(super) fn vote(&mut self, name: &str, epoch: u64, candidate: &str) -> Option<(String, u64)> {
+        // An epoch that is far ahead gets no vote, because adopting it could use up the range of epochs.
         if !self.is_plausible_epoch(epoch) {
             return self.masters.get(name)?.vote.clone();
         }
@@ -434,6 +437,7 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return false };
         let begun = master.failover.as_ref().map_or(now, |failover| failover.begun);
         let left_us = master.failover_timeout_us().saturating_sub(now.since(begun));
+        // FAILOVER rejects a timeout of zero.
         let left_ms = (left_us / 1000).max(1).to_string();
         let key = master.instance;
         let to = self.names.announced(to);
@@ -585,6 +589,7 @@ impl Sentinel {
         if was_duplicate && self.names.is_same(old, new) && old_has_hostname {
             let is_demoted = true;
             master.duplicates.insert(old.clone(), is_demoted);
+            // This schedules repeated DNS lookups of the hostname.
             self.distrust(old);
         }
     }
@@ -697,6 +702,7 @@ impl Sentinel {
                 self.correct_replica(&name, &address, key, &info, role);
             }
         } else if role == Role::Master && !self.is_foreign_server(&name, key) {
+            // A foreign server is excluded because its replicas belong to another master's group.
             self.discover_replicas(&name, &info);
         }
     }
@@ -747,6 +753,7 @@ impl Sentinel {
         debug_assert!(master.failover.is_none(), "a correction would undo the work of a failover");
         let Some(replica) = master.replicas.get(address) else { return };
         let Some(instance) = self.instances.get(&key) else { return };
+        // In TILT mode, after a clock jump or a stall, this sentinel's view may be outdated.
         let trusts_configuration = self.tilt_since.is_none() && self.is_master_healthy(name);
         let is_correctable = replica.sdown.is_none() && !self.is_foreign_server(name, key);
         // Limit the retry rate: a server that rejects SLAVEOF immediately answers with the same INFO again.

@@ -108,7 +108,9 @@ pub(super) fn request_bytes(
     let argument_bytes: usize = argv.iter().map(|arg| arg.len()).sum();
     let transaction_bytes = client.multi.as_ref().map_or(0, |multi| multi.allocated);
     let exceeds_limit = argument_bytes + transaction_bytes > server.memory.data_limit;
-    if exceeds_limit && !is_spared(server) {
+    // While eviction is suspended, the limit is not enforced, so it refuses no request either.
+    let is_refused = exceeds_limit && !is_spared(server);
+    if is_refused {
         return None;
     }
     Some(client.usage.unfinished)
@@ -121,6 +123,7 @@ fn counts_in_advance(server: &Server, bytes: usize) -> bool {
     if bytes == 0 {
         return false;
     }
+    // A huge request would take the data far beyond the limit before eviction could react.
     let is_huge = bytes > server.memory.data_limit / 4;
     if is_huge {
         return true;
@@ -154,6 +157,7 @@ pub(super) fn admits_all(server: &Server) -> bool {
 /// function `request_bytes`.
 pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
+    // Without a limit, or while eviction is suspended, the memory counts as zero, so the result is `Room::Enough`.
     let mut used = if limit == 0 || is_spared(server) { Counted::default() } else { count(server, request_bytes) };
     // Before evicting keys, free the shared messages and deleted values that all recipients have read.
     while used.bytes > limit && used.includes_buffers() {
@@ -164,6 +168,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         used = count(server, request_bytes);
     }
     if used.bytes <= limit {
+        // Eviction is complete, so the recently written keys need no more protection from it.
         server.keyspace.end_sparing();
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
         return Room::Enough;
@@ -174,7 +179,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         server.memory.probe.above = 0;
     }
     let policy = eviction_policy(server);
-    // A pause must not advance the replication offset, unless the process is near its limit. Cron evicts afterwards.
+    // Evictions are replicated, and the replication offset must not advance while clients are paused. Cron evicts
+    // afterwards. The exception is a process so near its memory limit that the data's limit was lowered (`is_capped`).
     let is_paused = server.pause.until.is_some_and(|until| server.now.mono < until);
     if is_paused && policy.is_some() && !server.memory.pressure.is_capped() {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
@@ -205,6 +211,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     };
     let room = run.free_memory(server);
     if is_urgent && run.evicted_count > PURGE_KEYS_MIN {
+        // Return the freed pages to the kernel before the huge request allocates its copy.
         alloc::purge();
     }
     let continues_later = room == Room::Coming;
@@ -288,6 +295,7 @@ impl EvictionRun {
     #[inline]
     fn is_out_of_time(&self, host: &dyn Host) -> bool {
         let shared_us = self.slice_us / 2;
+        // If earlier runs have used up the shared time, the clock need not be read.
         if self.has_only_old_excess() && self.earlier_us > shared_us {
             return true;
         }
@@ -358,6 +366,7 @@ fn result_without_victims(server: &Server, data_bytes: usize, limit: usize) -> R
     if server.keyspace.garbage.pending() > 0 {
         return Room::Coming;
     }
+    // Nor are they refused if the values that are being compressed could cover the excess.
     let excess_bytes = data_bytes - limit;
     if excess_bytes <= server.keyspace.compression.bytes_in_flight() { Room::Coming } else { Room::None }
 }
@@ -387,6 +396,7 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
     // The threshold must hold for any client, so it allows for all unfinished requests if they may count as data.
     let counted_max =
         if unfinished > displacing && counts_in_advance(server, unfinished) { unfinished } else { displacing };
+    // `safe_below` is compared with the allocator's total, so it adds the working memory that evicts nothing.
     let exempt_bytes = usage.working - counted_max;
     server.eviction.safe_below = server.memory.data_limit.saturating_add(exempt_bytes);
     server.keyspace.working_memory = usage.working;
@@ -493,7 +503,9 @@ fn schedule_defrag_slice(server: &mut Server, spent_us: u64) {
     let percent_max = if is_busy { DEFRAG_BUSY_PERCENT.max(server.config.active_defrag_cycle_min as u32) } else { 100 };
     let defrag = &mut server.keyspace.defrag;
     let percent = defrag.running_percent.min(percent_max);
-    defrag.next_at_us = server.now.mono.0 + spent_us * 100 / u64::from(percent);
+    // The slice is `percent` % of the period from its start to the start of the next slice.
+    let period_us = spent_us * 100 / u64::from(percent);
+    defrag.next_at_us = server.now.mono.0 + period_us;
 }
 
 /// Ends a pass over the keys. Another follows if fragmentation is still high and this one moved over 1 % of the
@@ -506,7 +518,9 @@ fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
     defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
     let moved = defrag.mover.moved - moved_before;
     let stayed = defrag.mover.stayed - stayed_before;
-    let is_fruitless = moved * 100 <= moved + stayed;
+    // A pass is fruitless if it has moved at most 1 % of the allocations that it visited.
+    let visited = moved + stayed;
+    let is_fruitless = moved * 100 <= visited;
     defrag.running_percent =
         if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
     if defrag.running_percent == 0 {
@@ -598,6 +612,7 @@ pub fn evict_clients(server: &mut Server) {
     by_size.sort_unstable();
     while server.client_memory > limit {
         let Some((bytes, id)) = by_size.pop() else { return };
+        // The largest remaining client holds nothing, so the excess belongs to exempt clients.
         if bytes == 0 {
             return;
         }
@@ -612,7 +627,8 @@ pub fn evict_clients(server: &mut Server) {
 /// Brings the sum of client memory up to date with one client.
 pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: ClientIndex) {
     clients.recount(index);
-    // Output that an I/O thread holds does not count as far as it only shares the values of keys.
+    // `detached_bytes` is the output that an I/O thread is sending. Its `borrowed` part only refers to the values of
+    // keys, and takes no memory of its own, so it is subtracted.
     let borrowed = clients.ext(index).map_or(0, |ext| ext.borrowed_in_flight);
     if let Some(client) = clients.at(index) {
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() - borrowed.min(client.detached_bytes()) };

@@ -197,11 +197,13 @@ impl Budget {
     /// unread replies. Pausing is harmless, so it begins at half of the budget. Each client has a share that no other
     /// client's backlog can take.
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
+        // Replies get what the other accounts leave of half the budget, but at least a sixteenth of the budget.
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
         let total_bytes = unread_bytes.max(self.usage.bytes_of(Account::ClientOutput));
         if total_bytes < limit {
             return false;
         }
+        // A quarter of the limit is divided equally among the clients. A client below its share is never paused.
         let own_share = limit / 4 / client_count;
         own_bytes >= own_share
     }
@@ -301,6 +303,7 @@ impl Server {
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
+        // Pausing cannot bound the replies of a client with a waiting write, nor partially received or queued requests.
         let is_unbounded = self.memory.has_unbounded_replies || self.clients.usage().unfinished > allowance / 4;
         // Readers are paused at half of the allowance, before their replies reach this threshold.
         let threshold = if is_unbounded { 0 } else { allowance / 8 * 5 };

@@ -314,6 +314,7 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
         ("ctime", number(server.now.unix().seconds().max(0) as usize)),
         ("used-mem", number(server.used_memory())),
     ];
+    // An AOF base omits the replication position, because the incremental files after it record their own.
     if has_replication_history(server) && !is_aof_base {
         let db = server.stream_db().map_or("-1".to_owned(), |db| db.0.to_string());
         aux.push(("repl-stream-db", db.into_bytes()));
@@ -393,6 +394,7 @@ fn scan_to_end(cx: &mut PersistenceContext<'_>) -> Option<Event> {
             return finish(cx, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
         }
         scan_step(cx.persistence, cx.keyspace);
+        // Let the writer catch up, so that the unwritten copies stay bounded.
         if cx.keyspace.snapshot_bytes_held() >= cx.memory.scan_window() {
             cx.host.wait_for_jobs();
         }
@@ -429,6 +431,7 @@ fn send_pieces(persistence: &mut Persistence, keyspace: &mut Keyspace) {
 
 /// Is there a snapshot to advance, and memory for more copies?
 pub fn wants_slice(persistence: &Persistence, keyspace: &Keyspace, sharing: &Option<Sharing>, memory: &Memory) -> bool {
+    // An aborted snapshot needs slices too, because its scan must still run to the end.
     let has_snapshot =
         keyspace.is_discarding_snapshot() || (persistence.running.is_some() && keyspace.is_snapshotting());
     has_snapshot && keyspace.snapshot_bytes_held() < memory.scan_window() && !awaits_replicas(persistence, sharing)
@@ -450,6 +453,7 @@ pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
         // Yield the CPU: the writer has fallen behind, perhaps because it runs on the same CPU.
         cx.host.give_way();
     }
+    // No scan is running. Reset the time budget, so that the next scan does not inherit it.
     if !cx.keyspace.is_snapshotting() {
         cx.persistence.pace = Pace::new();
         return;
@@ -492,6 +496,7 @@ pub(super) fn abort_full_sync(cx: &mut PersistenceContext<'_>, why: &str) -> Opt
 #[must_use]
 pub(super) fn abort_for_memory(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     const WHY: &str = "the process is near its memory limit";
+    // Only an RDB save is postponed here. An AOF rewrite or a full sync fails, and its subsystem decides on a retry.
     if !cx.persistence.is_running(Purpose::Rdb) {
         return finish(cx, SnapshotEnd::Failed(WHY.to_owned()));
     }
@@ -590,15 +595,18 @@ pub fn cron(server: &mut Server) {
     }
     give_back_claims(&mut server.persistence, &server.config);
     if let Some(running) = &server.persistence.running {
+        // No save can begin now. Only apply any change of `rdb-key-save-delay` to the running snapshot.
         running.snapshot.set_key_delay(server.config.rdb_key_save_delay);
         return;
     }
+    // A postponed save will include the current changes, so no other is needed.
     if server.persistence.rdb_waits {
         return;
     }
     let now = server.now.mono;
     let save_point = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now);
     let Some((changes, seconds)) = save_point else { return };
+    // Another server held the file at the last attempt, so wait for `CLAIM_RETRY_US` to pass.
     if now < server.ext().rdb_claim_at {
         return;
     }
@@ -619,6 +627,7 @@ pub(super) fn retry_failed(server: &mut Server) {
     const RETRY_US: u64 = 5_000_000;
     let persistence = &server.persistence;
     let is_due = persistence.last_try_at.is_none_or(|at| server.now.mono.since(at) >= RETRY_US);
+    // A server without save points saves only on request.
     if persistence.last_bgsave_ok || !is_due || !has_save_points(&server.config) {
         return;
     }

@@ -80,6 +80,7 @@ impl Checksum {
 
     /// Hashes the rest of the current file. Returns whether the file ends with a matching annotation.
     pub(crate) fn finish_file(&mut self, disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+        // A final annotation covers all bytes before its own line.
         let covered = disk.size(path)?.saturating_sub(LINE_BYTES as u64);
         if self.len > covered {
             // A torn tail was hashed and then truncated, so hash the file again from the start.
@@ -92,6 +93,7 @@ impl Checksum {
         let mut tail = Vec::new();
         stream.take(LINE_BYTES as u64).read_to_end(&mut tail)?;
         let is_intact = tail == self.line();
+        // Later annotations cover this line too.
         self.update(&tail);
         Ok(is_intact)
     }

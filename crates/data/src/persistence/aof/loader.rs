@@ -200,6 +200,8 @@ impl AofSource {
                 reason(&error)
             ))
         };
+        // Six bytes cover the longest RDB signature, `VALKEY`. The file is then reopened to read it from the
+        // start.
         let mut head = Vec::new();
         self.disk.open(&file.path).and_then(|stream| stream.take(6).read_to_end(&mut head)).map_err(failed)?;
         let stream = self.disk.open(&file.path).map_err(failed)?;
@@ -292,6 +294,7 @@ impl AofSource {
     fn finish_file(&mut self, file: &FileToLoad, reader: &CommandReader, mut stop: Stop) -> Result<(), LoadError> {
         let is_last = self.files.is_empty();
         let may_truncate = self.torn_end.truncate && is_last;
+        // A tail that looks corrupt may only be torn and padded with zeros, which `aof-load-truncated` covers.
         if may_truncate && let Stop::Format { valid } = stop {
             stop = self.stop_without_zeros(file, valid).unwrap_or_else(Stop::Io);
         }
@@ -367,6 +370,7 @@ impl AofSource {
                     )));
                 }
                 log::warning(&format!("!!! Warning: short read while loading the AOF file {name}!!!"));
+                // Later files would be replayed on data that lack this file's last writes.
                 if !is_last {
                     return Err(LoadError::Aof("Fatal error: the truncated file is not the last file".to_owned()));
                 }

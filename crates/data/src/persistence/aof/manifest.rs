@@ -87,6 +87,7 @@ impl FileInfo {
     fn parse(line: &[u8]) -> Result<FileInfo, &'static str> {
         const BAD: &str = "Invalid AOF manifest file format";
         let words = split_args(line).ok_or(BAD)?;
+        // The three required pairs take six words.
         if words.len() < 6 || !words.len().is_multiple_of(2) {
             return Err(BAD);
         }
@@ -273,6 +274,7 @@ impl Manifest {
     pub fn end_last_incremental(&mut self, offset: u64) -> bool {
         let Some(file) = self.incremental.last_mut() else { return false };
         let (start_offset, end_offset) = &mut file.offsets;
+        // The format has `endoffset` only after a `startoffset`.
         if start_offset.is_none() {
             return false;
         }

@@ -79,6 +79,7 @@ struct ChecksumNote {
 impl Tracker {
     /// Processes the annotation between these file offsets.
     pub fn note(&mut self, line: &[u8], start: u64, end: u64) {
+        // The reader parses a transaction again if it did not fit into a batch. Its annotations must not count twice.
         if end <= self.noted_to {
             return;
         }
@@ -101,6 +102,7 @@ impl Tracker {
     /// Records a SELECT of `db` that ends at the file offset `end`. It also changes the database that is selected in
     /// the replication stream.
     pub fn select(&mut self, db: u16, end: u64) {
+        // A SELECT that is parsed again may precede the last position annotation, whose database is then the newer one.
         if let Some(last) = &mut self.last
             && end > last.end
         {

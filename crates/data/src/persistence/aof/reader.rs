@@ -334,7 +334,7 @@ impl CommandReader {
             if !self.commands.is_empty() {
                 return Ok(());
             }
-            // Only annotations were read.
+            // The batch is full of annotations, without a command to return. Discard those bytes, and continue.
             self.take_parsed_bytes();
         }
     }
@@ -348,6 +348,7 @@ impl CommandReader {
             self.rewind(multi);
             return Ok(());
         }
+        // The transaction alone fills the batch, so it must be returned in parts. That is safe only if its EXEC exists.
         if let Err(stop) = self.look_ahead() {
             return Err(self.rewind_to_valid_prefix(multi, stop));
         }
@@ -460,7 +461,8 @@ impl CommandReader {
             None => self.rewind(begin),
             Some(Multi::Begun(multi)) => self.rewind(multi),
             Some(Multi::Whole) => {
-                // The look-ahead has parsed these bytes without an error.
+                // The look-ahead has parsed these bytes without an error, so they must have changed since. Truncation
+                // is no remedy, because a part of the transaction has already been returned.
                 self.rewind(begin);
                 return Stop::Io(io::Error::other("the file changed while it was being read"));
             }
@@ -579,11 +581,13 @@ impl CommandReader {
     #[inline]
     fn read_argument(&mut self) -> Result<(), Stop> {
         let len = self.read_number(b'$')?;
+        // `end` includes the two bytes of the CRLF after the argument.
         let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
             return Err(MALFORMED);
         };
         // Do not buffer an argument that extends beyond the end of the file.
         if self.start.saturating_add(end as u64) > self.file.bytes() {
+            // No server writes an argument this long, so the length is corrupt, and the file is not merely torn.
             if len as u64 > self.argument_max {
                 return Err(MALFORMED);
             }

@@ -326,6 +326,7 @@ impl CommandSink {
     fn write_restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let Some(value) = module::value(entry) else { return Ok(()) };
         let payload = encode::dump_snapshot(entry.value_type(), value);
+        // A server with the default `proto-max-bulk-len` does not accept a longer argument in a request.
         if payload.len() as u64 > ARGUMENT_MAX {
             let name = entry.value_type().name();
             let why = format!(
@@ -365,6 +366,7 @@ impl CommandSink {
             failed = self.flush_if_full().err();
             if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
+        // The cursor is the index of the last insertion, whereas ARSEEK takes the index of the next one.
         if let Some(last) = array.cursor {
             self.command(&[b"ARSEEK", key, itoa::Buffer::new().format(last + 1).as_bytes()]);
         }
@@ -420,6 +422,7 @@ impl CommandSink {
             while let Some(id) = placeholders.next_if(|id| **id < entry.id) {
                 self.write_placeholder(key, *id)?;
             }
+            // XADD, the key and the ID are followed by a name and a value for each field.
             self.begin_command(3 + 2 * entry.field_count);
             self.arg(b"XADD");
             self.arg(key);

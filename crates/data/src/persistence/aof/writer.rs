@@ -228,7 +228,9 @@ impl Writer {
         }
     }
 
-    /// Writes the buffer. On failure, the file is truncated to its previous length and the buffer is kept.
+    /// Writes the buffer. On failure, the file is truncated to its previous length and the buffer is kept. If the
+    /// truncation fails too, the written part stays in the file, which may then end within a command, and only the
+    /// unwritten rest stays in the buffer. In both cases, a successful retry leaves each byte in the file exactly once.
     ///
     /// # Errors
     /// Any I/O error.

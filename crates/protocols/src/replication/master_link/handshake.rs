@@ -77,6 +77,7 @@ impl Master {
     /// Starts the handshake on a newly opened link.
     pub fn handle_opened(&mut self, now: MonoTime, greeting: &Greeting) -> Step {
         self.last_io = now;
+        // If the master has already chosen a dual-channel sync, this is its second connection, which needs no PING.
         if let Some(way) = self.dual_channel_protocol() {
             let (text, left) = second_handshake_requests(greeting, way);
             self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
@@ -116,6 +117,8 @@ impl Master {
             Phase::Identifying => Some(self.handle_cluster_master_reply(line, greeting)),
             Phase::AskingId => self.handle_myid_reply(line, greeting),
             Phase::CheckingShard => {
+                // An error does not end the handshake, because only a full sync would replace this replica's data.
+                // `refuses_full_sync` decides once the reply to PSYNC is known.
                 self.is_shard_unconfirmed = error.is_some();
                 Some(self.request_sync(greeting))
             }
@@ -127,7 +130,8 @@ impl Master {
                 if !greeting.is_failover || step != Some(Step::GiveUp) {
                     return step;
                 }
-                // If the target is already a master, an earlier request promoted it and the reply was lost.
+                // The target of FAILOVER has refused PSYNC. If it is already a master, an earlier request promoted it
+                // and the reply was lost. `-TRYAGAIN`, which sets `is_nearly_ready`, also shows that it is a master.
                 let is_master = self.is_nearly_ready || line.contains("PSYNC FAILOVER can't be sent to a master");
                 Some(if is_master { Step::TakenOver } else { Step::Rejected })
             }
@@ -177,12 +181,19 @@ impl Master {
     /// Asks the server at the master's address to confirm that it is the expected cluster node or, outside a cluster,
     /// that it belongs to this replica's shard. If no check is needed, requests the sync directly.
     fn identify(&mut self, greeting: &Greeting) -> Step {
-        if self.uses_dual_channel() {
+        // Only the second connection of a dual-channel sync skips the check. The master chooses such a sync in its
+        // reply to PSYNC, so the first connection has already been through this function.
+        let is_snapshot_connection = self.uses_dual_channel();
+        if is_snapshot_connection {
             return self.request_sync(greeting);
         }
         let Some(cluster) = &greeting.cluster else {
             self.is_shard_unconfirmed = false;
-            if greeting.introduction.shard.is_empty() || greeting.is_failover || self.is_operators_choice {
+            // A replica that knows no in-sync set has no shard to compare. The target of FAILOVER was this server's own
+            // replica. A master that an operator has named with REPLICAOF may belong to any shard.
+            let has_shard = !greeting.introduction.shard.is_empty();
+            let is_manual_replicaof = self.is_operators_choice;
+            if !has_shard || greeting.is_failover || is_manual_replicaof {
                 return self.request_sync(greeting);
             }
             self.phase = Phase::CheckingShard;
@@ -288,6 +299,7 @@ impl Master {
             }
             Some(Way::Valkey) => return Step::Send(b"SYNC\r\n".to_vec()),
         }
+        // PSYNC names the first byte that the replica lacks. `? -1` requests a full sync.
         let (replid, offset) = match greeting.offset {
             Some(offset) => (greeting.replid.as_str(), (offset + 1).to_string()),
             None => ("?", "-1".to_owned()),
@@ -304,7 +316,8 @@ impl Master {
         let mut words = line.split_ascii_whitespace();
         self.has_yielded = false;
         self.has_pinning_conflict = line.starts_with("-NOMASTERLINK") && line.contains("cluster-pinned-databases");
-        // A master that accepts a sync may have writes beyond the stream that this replica has seen end.
+        // `has_complete_stream` claims that the previous link delivered all of the master's writes. A master that
+        // accepts a sync may have executed more writes since then, so the claim no longer holds.
         if !line.starts_with('-') {
             self.has_complete_stream = false;
         }

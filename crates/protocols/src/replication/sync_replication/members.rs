@@ -154,6 +154,7 @@ impl Members {
             peer.heard_at = now;
         }
         if peer.is_waited_for() {
+            // The set changes only if this replica is joining, and now has all writes that were committed without it.
             return peer.joins_from.is_some_and(|from| ack.offset >= from);
         }
         // An outsider starts to join once it reaches a recent end of the log quickly enough.
@@ -225,6 +226,7 @@ impl Members {
 
     /// The replicas whose acknowledgements the master does not wait for. They are included however far they lag.
     pub fn outsiders(&self) -> impl Iterator<Item = Member> {
+        // A replica has a `target` while it sends acknowledgements but has not caught up.
         let outsiders = self.peers.iter().filter(|(_, peer)| !peer.is_waited_for() && peer.target.is_some());
         outsiders.map(|(copy, peer)| Member { copy: *copy, address: peer.address.clone() })
     }

@@ -160,6 +160,7 @@ impl Proposer {
 
     /// Starts a new term once the answers show that this node may take the record. Returns its own promise.
     fn survey(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
+        // There is no record to take, and none is to be created.
         if register.active().is_none() && !facts.is_enabled {
             self.asking_since = None;
             self.forced_at = None;
@@ -172,6 +173,7 @@ impl Proposer {
                 let has_data = facts.is_member || facts.sponsor_in(record).is_some();
                 facts.is_endorsed && has_data && self.has_heard(record, since)
             }
+            // Without an active record, no quorum is defined, so all electors must answer.
             None => facts.is_endorsed && self.have_all(facts.electors, |answer| answer.at >= since),
         };
         if !may_prepare {
@@ -191,8 +193,11 @@ impl Proposer {
             self.forced_at = None;
             // If no voter has answered, the record has no members, which turns synchronous replication off.
             record.members = if record.voters.is_empty() { Vec::new() } else { vec![facts.myself.clone()] };
+            // A forced takeover also withdraws this shard's open offers of slots.
             record.transfers.retain(|transfer| transfer.step != TransferStep::Offered);
         } else if register.active().is_some() && !facts.is_member {
+            // The promises may have revealed a newer record. If it lists neither this master nor its sponsor, this
+            // master may lack committed writes.
             let Some(sponsor) = facts.sponsor_in(&record) else {
                 self.resign(facts.now);
                 return None;

@@ -79,6 +79,7 @@ impl Stored {
     pub fn merge(&mut self, shard: &str, other: &Register) -> bool {
         match self.registers.get_mut(shard) {
             Some(register) => register.merge(other),
+            // An empty register carries no information, so it gets no entry.
             None if *other == Register::default() => false,
             None => self.registers.entry(shard.to_owned()).or_default().merge(other),
         }

@@ -359,6 +359,7 @@ pub fn clean_up(cx: &mut PersistenceContext<'_>) -> Result<Option<u64>, CommandE
     let backup = std::mem::take(&mut cx.persistence.backup);
     // As in `start`, the numbers of hard-link requests keep increasing across backups.
     cx.persistence.backup.pin = backup.pin;
+    // Without a recorded backup, the configured directory may still hold the files of an earlier process.
     let dir = if backup.dir.as_os_str().is_empty() {
         disk.absolute(Path::new(cx.config.backupdirname.display().as_ref()))
     } else {

@@ -232,6 +232,7 @@ pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     if !has_waiting_replies || !was_requested_in_this_turn {
         return false;
     }
+    // After a slow fsync, turns do not wait. An fsync that has already completed is still used, as that costs no time.
     let is_backing_off = now < aof.slow_until;
     if is_backing_off && has_pending_orders(aof) {
         return false;
@@ -291,9 +292,11 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     if !aof.takes_commands() {
         return;
     }
-    // A kill loses postponed commands, so they wait for nothing but an fsync of their own file, as in Redis.
+    // Under `everysec`, a write is postponed below if it could block behind an fsync of the same file, as in Redis. The
+    // job's other work postpones nothing, because buffered commands are lost if the process is killed.
     let is_syncing = aof.background.as_ref().is_some_and(|background| background.is_syncing());
     let Some(writer) = &mut aof.writer else { return };
+    // Even with nothing to write, earlier writes may be due for an fsync.
     if writer.pending() == 0 {
         sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         return;
@@ -453,6 +456,7 @@ pub fn settle(server: &mut Server) {
         finish_sync(server);
     }
     let aof = &mut server.persistence.aof;
+    // In `WaitRewrite`, an fsync makes nothing durable, because the file is not valid without its base.
     if aof.state == AofState::On {
         aof.synced_offset = aof.synced_offset.max(synced_offset);
     }
@@ -558,6 +562,7 @@ fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Pro
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let is_note_due = now.since(server.persistence.aof.last_note) >= SECOND_US;
+    // The recorded offset must follow all commands that it covers, so none may be missing from the writer's buffer.
     let has_uncollected_commands = server.propagation.offset() != server.propagation.ended_at();
     if is_note_due && !has_uncollected_commands {
         server.persistence.aof.last_note = now;
@@ -593,6 +598,8 @@ fn rewrite_if_grown(server: &mut Server) {
 pub(super) fn sync_ahead_of_rewrite(server: &mut Server) -> bool {
     let aof = &server.persistence.aof;
     let is_behind = aof.writer.as_ref().is_some_and(|writer| writer.unsynced_bytes() > UNSYNCED_BYTES_MAX);
+    // `is_aof_synced_ahead` means that this fsync has been requested. It is requested only once, because steady writes
+    // could otherwise delay the rewrite forever.
     if is_behind && !server.ext().is_aof_synced_ahead {
         server.ext_mut().is_aof_synced_ahead = true;
         write_and_sync(server);

@@ -128,6 +128,8 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     aof::prepare(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
     // Commands written so far are part of the base, so they must not be written to the file that follows it.
     aof::write_now(server);
+    // The old files must stay complete in case the rewrite fails, so unwritten commands prevent it. `Trust::Lost` does
+    // not, because those files are incomplete already, and only a rewrite repairs them.
     let aof = &server.persistence.aof;
     if aof.trust == Trust::Good && aof.writer.as_ref().is_some_and(|writer| writer.pending() > 0) {
         return Err("the commands before it cannot be written".to_owned());
@@ -212,6 +214,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     let old = aof.writer.replace(Writer::with_checksum(file, file_len, checksum));
     // The first command in the new file must be preceded by a SELECT.
     server.propagation.forget_selected();
+    // The manifest must not list a temporary file until `commit` installs it together with its base.
     if is_temp {
         return Ok(());
     }
@@ -244,6 +247,7 @@ pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: Sn
     aof.last_rewrite_seconds = (cx.now.mono.since(rewrite.started) / 1_000_000) as i64;
     // Record the peak memory of the snapshot's copies.
     aof.last_copied = running.copied_peak;
+    // After CONFIG SET dir, the new base is no longer in the directory where the manifest would be written.
     let has_moved = parent(&rewrite.temp_base) != cx.host.disk().absolute(aof.names.dir());
     let end = if has_moved { SnapshotEnd::Failed("the working directory has changed".to_owned()) } else { end };
     match end {
@@ -357,6 +361,7 @@ fn resume_on_new_base(aof: &mut Aof, rewrite: &Rewrite, now: Now) {
     }
     aof.released = aof.released.max(rewrite.epoch);
     aof.synced_offset = aof.synced_offset.max(rewrite.offset);
+    // The writes made during the rewrite are in the open file, and may still need an fsync.
     aof.unsynced = true;
     aof.rewrite_base_bytes = aof.current_bytes();
 }
@@ -531,6 +536,7 @@ pub fn remove_history(cx: &mut PersistenceContext<'_>) -> Option<u64> {
     let disk = cx.host.disk();
     let keeps_history = cx.config.aof_disable_auto_gc;
     let aof = &mut cx.persistence.aof;
+    // A rewrite removes these files itself, and its new manifest must not be overwritten with the current one.
     if keeps_history || aof.manifest.history.is_empty() || aof.is_rewriting() || aof.background.is_none() {
         return None;
     }
