@@ -165,7 +165,8 @@ fn can_wait(server: &Server) -> bool {
 
 /// Appends this turn's writes to the replication log, so that `has_lagging` counts them.
 fn log_pending_writes(server: &mut Server) {
-    // A parked script has no writes: it started while writes were paused.
+    // Nothing is flushed while a script is parked. Its writes so far would reach the replicas and the AOF without its
+    // remaining ones, which would break the script's atomicity.
     if server.scripting.parked.is_none() {
         // This feeds the replication log too, even if the AOF is disabled.
         aof::write_now(server);
@@ -206,6 +207,8 @@ pub fn resume(server: &mut Server) {
         }
     };
     let is_due = is_over || now >= until;
+    // A master that has become a replica may be writing a new AOF after a full sync. It waits for that even beyond the
+    // timeout, because `finish` would refuse to exit and cancel the shutdown.
     let awaits_aof = server.is_replica() && awaits_first_aof(server, request);
     if is_due && !awaits_aof {
         if hand_over == HandOver::AwaitingSync {
@@ -261,7 +264,8 @@ fn has_lingered(server: &Server, until: MonoTime) -> bool {
     }
     // Without applications, only the first `IDLE_LINGER_US` of the period are needed.
     let optional_us = linger_us(server).saturating_sub(IDLE_LINGER_US);
-    let may_end_early = now.plus_us(optional_us) >= until;
+    let remaining_us = until.since(now);
+    let may_end_early = remaining_us <= optional_us;
     may_end_early && !server.clients.iter().any(is_application)
 }
 
@@ -425,11 +429,14 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
         let result = snapshot_queue::save_now(server);
         has_saved = result.is_ok();
         let is_file_taken = matches!(result, Err(snapshot::SaveRefusal::Taken(_)));
+        // If another server has claimed the RDB file, a file beside it will do. An explicit SAVE asks for the
+        // configured file, so it fails instead.
         let is_on_disk = if is_file_taken && !request.save { save_beside(server) } else { has_saved };
         if !is_on_disk {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
                 if had_rewrite {
+                    // The server keeps running, so the rewrite that was aborted above must be recorded as failed.
                     rewrite::failed(server, rewrite::Failure::abandoned("aborted by a shutdown"));
                 }
                 return false;

@@ -518,6 +518,7 @@ pub(crate) fn remove_leftovers(cx: &mut ReplicationContext<'_>) {
         let Some(process_id) = parse_process_id(name) else { continue };
         // The file is kept if the host cannot tell whether its process runs.
         let Some(is_running) = cx.host.process_exists(process_id) else { continue };
+        // A file with this server's own process ID is stale too: an earlier process with the same ID has left it.
         if is_running && process_id != cx.identity.process_id {
             continue;
         }

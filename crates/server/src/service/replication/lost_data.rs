@@ -133,7 +133,8 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
 pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u64, has_keys: bool) {
     let now = cx.now.mono;
     let Some(master) = &mut cx.replication.master else { return };
-    // The comparison allows for an error of one second.
+    // The master has restarted after the link was lost if its uptime is no longer than the link's downtime. The
+    // comparison allows for an error of one second.
     let has_started_since_link_loss =
         master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000));
     if !has_keys {
@@ -167,11 +168,13 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
             let is_own_history = names.split(|&byte| byte == b',').any(|name| name == replid.as_bytes());
             let began_empty = !names.is_empty();
             let has_lost_link = master.down_since.is_some();
+            // If the master has keys, only a lost link is evidence that it has restarted since it sent these data.
             began_empty && !is_own_history && (!head.has_keys || has_lost_link)
         }
     };
     let is_same_history = master.incoming.as_ref().is_some_and(|incoming| incoming.replid == *replid);
     let is_suspect = has_lost_all || master.refusal != Refusal::None;
+    // A master that still has this replica's replication ID has not restarted, so its keys were deleted normally.
     if is_same_history || !is_suspect {
         return Ok(());
     }

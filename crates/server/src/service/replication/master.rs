@@ -111,6 +111,7 @@ pub fn begin_stream(
     replica.ack_at = now;
     // In Valkey's dual-channel sync, this PSYNC requests the stream that follows another connection's snapshot.
     let snapshot_client = replica.joins.take();
+    // This PSYNC joins no snapshot, so the connection is no longer one half of a dual-channel sync.
     if snapshot_client.is_none() && replica.channel == Channel::Stream {
         replica.channel = Channel::Both;
     }
@@ -313,7 +314,8 @@ fn exceeded_memory_max(server: &Server) -> Option<usize> {
     }
     let budget = server.memory_budget();
     // The log beyond the backlog shares its account with the other buffers of replication.
-    let other_bytes = budget.usage.bytes_of(Account::Replication).saturating_sub(bytes - backlog);
+    let beyond_backlog_bytes = bytes - backlog;
+    let other_bytes = budget.usage.bytes_of(Account::Replication).saturating_sub(beyond_backlog_bytes);
     let available_bytes = budget.limit_for(Account::Replication).saturating_sub(other_bytes);
     let memory_max = backlog + available_bytes.clamp(EXCESS_MIN, EXCESS_MAX);
     (bytes > memory_max).then_some(memory_max)
@@ -325,6 +327,7 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
     let path = disk.absolute(Path::new(&format!("temp-{}.replication.log", cx.identity.process_id)));
     let result = disk_queue(cx.replication, cx.host)
         .and_then(|queue| cx.replication.log.spill(memory_max, &queue, &disk, &path));
+    // The disk is not keeping up, so block briefly to slow down the writers.
     if result.is_ok() && cx.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
         cx.host.wait_for_jobs_at_most(DISK_WAIT_US);
     }
@@ -421,6 +424,7 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
         Stage::Online | Stage::Parallel => copy_stream(&replication.log, replica, window_end, &mut client.out),
         Stage::Snapshot(transfer) => {
             let Some(sharing) = sharing else { return };
+            // The header must state the snapshot's length, which is known only once the snapshot is complete.
             if transfer.by_length && !sharing.is_whole {
                 return;
             }
@@ -498,6 +502,7 @@ pub fn has_more(replication: &Replication, clients: &Clients, sharing: &Option<S
         }),
         _ => false,
     };
+    // Bytes that are still being read from a spill file are not available yet.
     has_unsent && !replica.awaits_disk()
 }
 
@@ -625,6 +630,7 @@ pub fn cron(server: &mut Server) {
     let period = server.config.repl_ping_replica_period.max(1) as u64 * SECOND_US;
     if now.since(server.replication.last_ping) >= period {
         server.replication.last_ping = now;
+        // A replica adds no pings of its own, because its offsets must match those of its master's stream.
         if server.replication.master.is_none() {
             server.propagation.tell_replicas(&[b"ping"]);
         }
@@ -666,6 +672,7 @@ fn disconnect_stalled_transfers(cx: &mut ReplicationContext<'_>, now: MonoTime) 
         let Stage::Snapshot(SnapshotTransfer { taken, .. }) = &mut replica.stage else { continue };
         let Some(client) = cx.clients.get(ClientId(id)) else { continue };
         let (sent_bytes, progressed_at) = *taken;
+        // With an empty output buffer the replica is waiting for this master, which does not count as a stall.
         if client.out.is_empty() || client.net_output_bytes != sent_bytes {
             *taken = (client.net_output_bytes, now);
         } else if now.since(progressed_at) / SECOND_US > timeout {

@@ -32,7 +32,9 @@ pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, repl
     let backlog = config.repl_backlog_size as u64;
     // A client that announced no port, or used SYNC, is a tool that will not resume.
     let may_resume = replica.port != 0 && !replica.uses_sync;
-    if ttl == 0 || backlog <= BACKLOG_MIN || !may_resume {
+    // Setting `repl-backlog-size` to its minimum also turns retention off.
+    let is_disabled = ttl == 0 || backlog <= BACKLOG_MIN;
+    if is_disabled || !may_resume {
         return;
     }
     if let Some(offset) = replica.resumes_from() {
@@ -51,6 +53,7 @@ pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime
     let end = replication.log.end();
     let backlog = config.repl_backlog_size as u64;
     replication.places.retain(|place| {
+        // Bytes that the backlog keeps anyway do not count toward the limit.
         let bytes = end.bytes_since(place.offset).saturating_sub(backlog);
         let why = if now >= place.until {
             "it did not reconnect within repl-lost-replica-ttl"

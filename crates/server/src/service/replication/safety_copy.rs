@@ -22,8 +22,10 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
     let Some(master) = &mut server.replication.master else { return false };
     let is_restored = server.persistence.last_run == LastRun::FilesReplaced;
     if !master.needs_safety_copy && !is_restored {
+        // No new copy is due, but one that an earlier call has started may be unfinished.
         return server.persistence.is_running(Purpose::SafetyCopy);
     }
+    // Only one snapshot runs at a time, so a later call starts the copy.
     if !snapshot::is_free(server) {
         return true;
     }

@@ -191,6 +191,7 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
         return;
     };
     let migrations = &mut server.slot_moves;
+    // Drop the credentials of exports that ended before their link opened.
     migrations.logins.retain(|number, _| migrations.exports.contains_key(number));
     if let Some(login) = login {
         migrations.logins.insert(number, login);
@@ -202,6 +203,7 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
 /// Registers a new export. From now on, writes to its slots are tracked.
 pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, puller: Option<Puller>) {
     follow_flushes(server);
+    // The export stores this list reversed, because the scan pops slots from its end.
     let to_walk: Vec<Slot> = about.slots.iter().collect();
     let now = server.now.mono;
     // A pseudo-client represents the outgoing link in CLIENT LIST. A pulling target has real connections.
@@ -649,12 +651,15 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
         export.outbox.push_back(bytes);
     }
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
+    // Once all keys are encoded, writes cannot overtake them, and go directly to the outbox.
     if export.encoder.is_none() && !export.tail.is_empty() {
         let tail = export.tail.take();
         export.outbox_bytes += tail.len();
         export.outbox.push_back(tail);
     }
     let limit = cx.config.client_output_buffer_limit.replica.hard_bytes;
+    // The target is dropped like a replica that exceeds its output buffer limit, so the error reports a lost
+    // connection.
     if limit > 0 && (export.outbox_bytes + export.unsent) as u64 > limit {
         return Err(LOST_TARGET.to_owned());
     }
@@ -706,6 +711,7 @@ fn may_pause(server: &Server) -> bool {
 /// Whether so little is left to send that writes may be paused. A second after the target's request, the larger of two
 /// limits applies.
 fn is_lag_small(config: &Config, export: &Export, now: MonoTime) -> bool {
+    // A negative value means no limit.
     if config.slot_migration_max_failover_repl_bytes < 0 {
         return true;
     }

@@ -167,6 +167,7 @@ pub(crate) fn flush(cx: &mut MigrationContext<'_>, number: u64, is_end_of_keys: 
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return };
     let Some(puller) = &mut export.puller else { return };
     let id = puller.keys.unwrap_or(puller.stream);
+    // The keys must be sent first, and the target has not opened their connection yet.
     if export.about.state == MoveState::Connecting {
         return;
     }

@@ -88,6 +88,7 @@ impl Proposal {
         let mut source = None;
         let mut name = None;
         let mut slots = None;
+        // The options follow the three words CLUSTER SYNCSLOTS ESTABLISH.
         let mut at = 3;
         while let Some(&word) = argv.get(at) {
             let value = argv.get(at + 1).copied().ok_or(CommandError::Syntax)?;
@@ -301,6 +302,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     let is_search_definition =
         matches!(name.trim_start_matches('_'), "ft._restoreifnx" | "ft.dictadd" | "ft.dictdel" | "ft.synupdate");
     if is_search_definition {
+        // This node has connected to a Redis source itself, so there is no user whose ACL could be checked.
         let is_permitted = is_from_redis || permission::check(server, index, id, argv).is_ok();
         if is_permitted {
             apply_definitions(server, index, id, argv, "search indexes");
@@ -358,6 +360,7 @@ fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) ->
     let offset = server.replication.offset_of(offset);
     let acknowledged = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
     if online == 0 {
+        // Without an online replica, the keys are safe only if no disconnected replica could be elected without them.
         return !has_electable_replica(server);
     }
     // A stalled replica delays the import only briefly if another replica has acknowledged.
@@ -482,6 +485,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
     // The source decides when a key expires, and sends the result.
     server.keyspace.policy.on_due = OnDue::Ignore;
     server.propagation.begin_unit();
+    // JSON writes from Redis 8 are applied by that version's rules.
     let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
     let result = execute(server, index, number, id, argv);
     server.keyspace.policy.replays_redis_8_json = before;
@@ -503,6 +507,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
 /// shard of the same size.
 fn may_overshoot(server: &Server) -> bool {
     let can_evict_any_key = memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only);
+    // The excess must be evictable later, and memory pressure must not have lowered the limit already.
     if !can_evict_any_key || server.memory.pressure.is_capped() {
         return false;
     }
@@ -732,6 +737,7 @@ pub fn client_gone(server: &mut Server, client: ClientId) {
     }
     let found = server.slot_moves.imports.iter_mut().find(|(_, import)| import.client == Some(client));
     if let Some((&number, import)) = found {
+        // The connection is closed already, so `abort` must not close it again.
         import.client = None;
         abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
     }
@@ -833,6 +839,7 @@ pub(crate) fn cron(server: &mut Server) {
     let numbers: Vec<u64> = server.slot_moves.imports.keys().copied().collect();
     for number in numbers {
         let Some(import) = server.slot_moves.imports.get(&number) else { continue };
+        // A replayed import has no connection to the source; the master decides its outcome.
         if import.client.is_none() {
             continue;
         }

@@ -165,6 +165,8 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
         return;
     }
     let buffered = fetch.writes.stream.len();
+    // Replies do not count toward the offset. Just after the handshake, the buffer holds exactly the bytes that
+    // followed them.
     let command_bytes = if was_in_handshake { buffered } else { bytes.len() };
     fetch.received += command_bytes as u64;
     cx.slot_moves.input_bytes_peak = cx.slot_moves.input_bytes_peak.max(buffered);
@@ -302,6 +304,7 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let is_due = match import.about.state {
         MoveState::ReceivingSnapshot => fetch.has_all_keys,
         MoveState::AwaitingPause => {
+            // The ACK is repeated until STREAM-EOF has arrived, which sets `complete`.
             import.complete.is_none() && fetch.told_at.is_none_or(|at| now.since(at) >= ACK_INTERVAL_US)
         }
         _ => false,
@@ -309,7 +312,8 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     if !is_due || fetch.writes.stream.len() > LAG_MAX {
         return;
     }
-    let offset = fetch.received - fetch.writes.stream.len() as u64;
+    let unapplied_bytes = fetch.writes.stream.len() as u64;
+    let offset = fetch.received - unapplied_bytes;
     let mut bytes = Vec::new();
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);

@@ -150,6 +150,7 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
         end_pull(cx, *number, MoveState::Cancelled, "");
     }
     let mut count = imports.len() + pulls.len();
+    // Failed tasks are cancelled too, because `cron` would otherwise retry them.
     for about in cx.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && should_cancel(about)) {
         about.state = MoveState::Cancelled;
         count += 1;
@@ -201,6 +202,7 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
     // `ended` is sorted newest first, so the entries before `at` ended later than the failed task.
     let mut later = running.chain(moves.ended.range(..at).filter(|about| about.retries.is_some()));
+    // Removing the other migration's slots changes the set only if the two overlap.
     let shares_slots = |other: &SlotMigration| failed.slots.without(&other.slots) != failed.slots;
     let is_replaced = later.any(shares_slots);
     let is_called_off = failed.message == export::FLUSHED || failed.message.contains(CANCELLED_AT_SOURCE);

@@ -177,6 +177,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         record.shown_members()
     ));
     debug_assert!(!server.is_replica(), "only a master takes the record");
+    // The set has members besides this master, so start the replication log whose offsets they acknowledge.
     if record.members.len() > 1 {
         history::activate(server);
     }
@@ -208,6 +209,7 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let Some(SyncReplication { proposer, members, follower, stored, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
+    // In production this is always true: a member is awaited until a quorum has stored its removal.
     let waits_for_committed = stores_first || proposer.proposed().is_none();
     let committed = if waits_for_committed { proposer.committed() } else { None };
     let records = committed.into_iter().chain(proposer.proposed());
@@ -229,6 +231,7 @@ fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]
     };
     let Some(mut wanted) = proposer.committed().cloned() else { return };
     wanted.members = members.review(now, timeout_us, &address);
+    // Only the simulator adds replicas before they have caught up.
     if !waits_first {
         wanted.members.extend(members.outsiders());
     }
@@ -238,6 +241,7 @@ fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]
         wanted.transfers = transfers;
     }
     proposer.follow_electors(&mut wanted, electors);
+    // When `sync-replication` is turned off, the record stays in force until its slot transfers have finished.
     if !is_enabled && wanted.transfers.is_empty() {
         // A record without members retires the in-sync set.
         wanted.members.clear();
@@ -325,6 +329,8 @@ fn write_heartbeats(
             written.push(link.id);
         }
     }
+    // No link is requested while this master waits for a failover at shutdown, because the request would extend the
+    // stream beyond what its successor has.
     let request_at = sync.timers.link_request_at.max(sync.timers.shutdown_failover_until);
     if lacks_link
         && now >= request_at
@@ -453,6 +459,7 @@ fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
 /// Whether the committed record lists fewer replicas than `min-sync-replicas`.
 fn lacks_replicas(server: &Server) -> bool {
     let committed = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed());
+    // One of the members is this master.
     let replicas = committed.map_or(0, |record| record.members.len().saturating_sub(1));
     server.config.sync_replication && replicas < server.config.min_sync_replicas as usize
 }
@@ -478,6 +485,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 
     let held_before = sync.committed_epoch.is_some();
     if holds_replies && !held_before {
+        // Writes of earlier epochs count as committed, so only the replies from now on are held.
         sync.committed_epoch = Some(server.propagation.epoch().previous());
     } else if held_before && !holds_replies {
         sync.committed_epoch = None;
@@ -517,11 +525,13 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 }
 
 /// Decides whether a node that has just started keeps waiting for the voters to report an in-sync record.
-fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, holds_replies: bool) {
+/// `is_master_of_set` means that this node is a master, and already knows that its shard has an in-sync set.
+fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, is_master_of_set: bool) {
     let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
+    // The first record needs an answer from every voter, so waiting is pointless if one lacks the protocol.
     let has_unsupported_voter =
-        is_master && !holds_replies && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
+        is_master && !is_master_of_set && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     if !sync.is_starting {
         return;
@@ -530,12 +540,13 @@ fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, holds_r
         // The timeout starts only when the voters can be asked.
         sync.began_at = now;
     }
-    // A promised term without a record means that a replica has reported an in-sync set, or that this master is
-    // creating one.
+    // Under Sentinel, a promised term without a record means that a replica has reported an in-sync set
+    // (`check_shard`), or that this master is creating one. The wait then has no timeout. In a cluster it always has
+    // one, because the other nodes send a restarted node its record unasked (`voting::handle_restart`).
     let Register { promised, record } = sync.stored.own();
     let expects_record = server.cluster.is_none() && promised.number > 0 && record.is_none();
     let has_timed_out = !expects_record && now.since(sync.began_at) >= DISCOVERY_US;
-    if !server.config.sync_replication || holds_replies || has_unsupported_voter || has_timed_out {
+    if !server.config.sync_replication || is_master_of_set || has_unsupported_voter || has_timed_out {
         sync.is_starting = false;
     }
 }
@@ -550,6 +561,7 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     let Some(replica) = introduction else { return };
     let Some(record) = register.active() else { return };
     let can_take_over = replica.is_eligible && record.has_member(replica.copy) && replica.promised <= register.promised;
+    // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
     if sync.may_be_restored && can_take_over && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
@@ -621,6 +633,7 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
             sync.admission.is_open && (!replica_knows_record || has_retired_record)
         }
     };
+    // The remaining checks only choose the error: TRYAGAIN if this master is about to hold the record.
     let is_sponsored = sync.sponsor.is_some_and(|contact| {
         let is_from_this_turn = contact.heard_at >= cx.now.mono;
         is_from_this_turn && Some(contact.sponsor.promised) == sync.proposer.term()

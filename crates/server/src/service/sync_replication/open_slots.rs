@@ -61,6 +61,7 @@ pub fn begin(
     sync.transfers.waits.retain(|wait| wait.client != client);
     sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     sync.wake();
+    // Zero means no timeout. Any other timeout is extended by the time allowed for the transfer.
     let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(request_timeout_ms) };
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotNotTransferred))
 }
@@ -151,6 +152,7 @@ fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool
         unblock_client(server, wait.client, None);
         return false;
     }
+    // `wait.shard` receives the slot, so only the target repeats the request.
     if myself.shard_id == wait.shard && now >= wait.request_at {
         let source = owner.id;
         wait.request_at = now.plus_us(HEARTBEAT_US);

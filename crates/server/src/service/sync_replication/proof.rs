@@ -41,6 +41,7 @@ pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
 /// Would the state file still be correct after a restart, if this node acknowledged a write now?
 pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
     let Some(sync) = sync else { return false };
+    // Any of the listed versions may be found after a crash, so each must match what this node does now.
     let expected = if fsyncs(aof, config) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };
     !sync.awaits_nodes_conf && sync.saving.claims.iter().all(|version| version.claim == expected)
 }
@@ -128,7 +129,9 @@ pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
         AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.manifest.files().map(|file| size(&file.name)).sum() };
     let loads_aof = server.config.appendonly && !aof.manifest.is_empty();
     match proof {
+        // The server kept running after this mark, so the AOF may have grown or been rewritten since.
         Proof::AofAlways(mark) => loads_aof && found >= *mark,
+        // This mark was taken at shutdown, so the base file must still be the same.
         Proof::AofClosed(mark) => loads_aof && found >= *mark && found.base_seq == mark.base_seq,
         Proof::RdbSaved(saved) => {
             !loads_aof && fingerprint(&*disk, &decoder::rdb_path(&server.config)).as_ref() == Some(saved)

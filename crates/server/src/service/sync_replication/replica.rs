@@ -115,6 +115,7 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
 pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
     let saving = &cx.sync_replication.as_ref()?.saving;
     let master = cx.replication.master.as_ref()?;
+    // After a failed command this replica lacks a write, so an acknowledgement would be false.
     if cx.replication.has_failed_command || !master.is_up() {
         return None;
     }

@@ -174,7 +174,8 @@ pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
     saving.file.save(stored.emit());
     let file_version = saving.file.ordered();
     let claim = claim_of(stored);
-    // Versions pile up while the disk is full.
+    // Versions pile up while the disk is full. To bound the list, the new entry replaces a last one with the same
+    // claim.
     let is_same_claim = saving.claims.back().is_some_and(|last| last.claim == claim);
     if is_same_claim && saving.claims.len() > SEPARATE_CLAIMS_MAX {
         saving.claims.pop_back();

@@ -38,6 +38,7 @@ pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, 
         sync.transfers.announced.insert(shard, record);
         sync.wake();
     }
+    // The peer still lists a transfer that this shard does not, so it needs to see this shard's record.
     is_in_peer_record && !is_in_own_record
 }
 

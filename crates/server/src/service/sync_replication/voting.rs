@@ -168,9 +168,12 @@ pub(crate) fn awaits_failover(cx: &SyncContext<'_>) -> bool {
 /// Whether this master is in the first `JOINT_STOP_US` of its shutdown, in which its replicas may turn out to be
 /// shutting down as well.
 fn may_stop_jointly(cx: &SyncContext<'_>) -> bool {
-    cx.sync_replication
-        .as_ref()
-        .is_some_and(|sync| cx.now.mono.plus_us(SHUTDOWN_FAILOVER_US) < sync.timers.shutdown_failover_until)
+    cx.sync_replication.as_ref().is_some_and(|sync| {
+        // The wait has two consecutive periods: `JOINT_STOP_US`, and then `SHUTDOWN_FAILOVER_US`.
+        let wait_ends_at = sync.timers.shutdown_failover_until;
+        let first_period_ends_at = MonoTime(wait_ends_at.0.saturating_sub(SHUTDOWN_FAILOVER_US));
+        cx.now.mono < first_period_ends_at
+    })
 }
 
 /// Asks the source of a key-by-key migration to offer the slot.
@@ -292,6 +295,7 @@ fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
 /// Handles a message from another node of the cluster.
 pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes) else { return };
+    // A node may vote only under its own name.
     if message.from.name != Voter::name_of(sender.as_str()) {
         return;
     }
@@ -333,6 +337,7 @@ pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
         send(cx, Recipient::Node(node.to_string()), &shard, CLUSTER_REPLY);
     }
     if let Some(sync) = cx.sync_replication.as_deref_mut() {
+        // The node may have lost what it last answered, so ask it again.
         sync.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
         sync.proposer.ask_now(cx.now.mono);
         sync.wake();
@@ -345,6 +350,7 @@ pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, gro
     let Some(message) = Message::parse(bytes) else { return };
     let Kind::Request { is_excluded, .. } = message.kind else { return };
     let has_record = message.register.record.is_some();
+    // Ignore a server of another group's shard, because its record must not replace this group's.
     if has_record && cx.sentinel.as_deref().is_some_and(|sentinel| sentinel.is_foreign(group, &message.shard)) {
         return;
     }
@@ -376,6 +382,7 @@ pub fn handle_sentinel_reply(cx: &mut SyncContext<'_>, client: ClientId, bytes: 
         return false;
     };
     let now = MonoTime(cx.host.mono_us());
+    // Sentinels do not vote in a cluster, so the reply is valid but ignored.
     if cx.cluster.is_some() {
         return true;
     }
@@ -427,6 +434,7 @@ fn sentinel_electors(sync: &SyncReplication, now: MonoTime) -> Vec<Elector> {
         let has_answered = is_listed || sync.proposer.answers().contains_key(name);
         let is_unsupported = is_up && has_had_time && !has_answered;
         let is_still_needed = is_listed && !has_enough;
+        // The first record needs every sentinel. An unsupported one is always returned, so that the status reports it.
         if !sync.has_in_sync_set() || is_unsupported || is_live(name) || is_still_needed {
             electors.push(Elector { name: name.to_owned(), is_unsupported });
         }

@@ -110,6 +110,7 @@ fn waiting_replicas(replication: &Replication) -> impl Iterator<Item = &Replica>
 /// Decides on the snapshot for the waiting replicas. None if it is not due yet, or if another snapshot is running.
 fn plan_snapshot(server: &Server, waiting: &[&Replica]) -> Option<SnapshotPlan> {
     let config = &server.config;
+    // For a waiting replica, `ack_at` is the time of its request for a sync.
     let waiting_since = waiting.iter().map(|replica| replica.ack_at).min()?;
     // Tools that need the snapshot's length get it at once, as from Redis.
     let all_accept_eof_mark = waiting.iter().all(|replica| replica.capa_eof);

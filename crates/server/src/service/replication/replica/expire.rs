@@ -34,6 +34,7 @@ pub(super) fn expire_own_keys(replication: &mut Replication, keyspace: &mut Keys
             replication.own_expiring.remove(&(*db, key.clone()));
         }
     }
+    // Keep a cursor only if more keys may follow. Without one, the next call starts at the first key.
     if batch.len() == OWN_KEYS_MAX && key_count > OWN_KEYS_MAX {
         replication.own_expired_to = batch.into_iter().next_back();
     }

@@ -147,6 +147,7 @@ fn sync_buffer_bytes_max(config: &Config) -> usize {
         config.client_output_buffer_limit.replica.hard_bytes,
         OutputBufferLimits::DEFAULT.replica.hard_bytes,
     ];
+    // Zero means that a limit is not set, so the next one applies.
     limits.into_iter().find(|limit| *limit > 0).unwrap_or(0) as usize
 }
 
@@ -155,6 +156,7 @@ pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
     let is_dual_channel = master.early.way.is_some();
     let is_loading_dual_channel = master.phase == Phase::Loading && is_dual_channel;
+    // A dual-channel sync keeps reading the stream during the transfer and the load, until its buffer is full.
     if master.early.link == Some(link) || is_loading_dual_channel {
         return master.early.bytes() < sync_buffer_bytes_max(&server.config);
     }
@@ -322,6 +324,7 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
     master.unsupported_snapshots = 0;
     master.is_trusted_with_data = true;
     master.refusal = master_link::Refusal::None;
+    // A master that the operator has chosen may belong to any shard. That exemption ends with the first sync.
     master.is_operators_choice = false;
     let addr = format!("{}:{}", master.host, master.port);
     if master.client.is_none() {
@@ -354,8 +357,9 @@ pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport)
     // If the master is itself a replica, its stream continues without another SELECT.
     forget_client(cx.replication, cx.clients);
     if let Some(master) = &mut cx.replication.master {
-        // The data came from this master, so it is trusted even if the link has closed since.
         master.db = db;
+        // The data came from this master, even if the link has closed since. From now on, this replica refuses to sync
+        // if the master has become empty.
         master.is_trusted_with_data = true;
     }
 }

@@ -54,6 +54,8 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
         let has_executed = block.timeout_reply.is_afterwards();
         let gets_cluster_redirect = awaits_keys && server.cluster.is_some();
         let is_in_shutdown_command = client.awaits_exit();
+        // These clients get their reply elsewhere: when the wait after their command ends, when the shutdown fails, or
+        // from the cluster's redirection.
         if has_executed || is_in_shutdown_command || gets_cluster_redirect {
             continue;
         }
@@ -64,10 +66,12 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
 
 /// Follows the same master at a new address. If the master has lost its data, the replica refuses to sync there too.
 pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
-    let is_trusted = server.replication.master.as_ref().is_some_and(|master| master.is_trusted_with_data);
+    // `is_trusted_with_data` means that this replica's data came from the master. Only then does the replica refuse a
+    // master that has become empty. `follow` clears the flag, so it is restored afterwards.
+    let has_data_from_master = server.replication.master.as_ref().is_some_and(|master| master.is_trusted_with_data);
     follow(server, host, port);
     if let Some(master) = &mut server.replication.master {
-        master.is_trusted_with_data = is_trusted;
+        master.is_trusted_with_data = has_data_from_master;
     }
 }
 
@@ -101,6 +105,7 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     match &mut server.replication.master {
         Some(master) => {
             master.db = db;
+            // The loaded data count as this master's, so the replica refuses to sync if the master has become empty.
             master.is_trusted_with_data = true;
         }
         None => {

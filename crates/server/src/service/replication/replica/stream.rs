@@ -107,6 +107,8 @@ fn apply_stream(server: &mut Server) {
     }
     // Move the executed bytes from the buffer to the log, so that replicas of this server receive them unchanged.
     stream.forget(slice.end_position, |bytes| {
+        // `has_diverged` does not mean that the data differ. It records that the commands propagated to the AOF in this
+        // turn are not a byte-for-byte copy of the stream.
         let has_propagated_same_bytes = server.propagation.since(propagated) == Some(bytes);
         if !has_propagated_same_bytes {
             server.replication.has_diverged = true;
@@ -114,6 +116,7 @@ fn apply_stream(server: &mut Server) {
         server.replication.log.append(bytes);
     });
     server.replication.is_applying = false;
+    // Put the buffer back only if its link is still current, because a new link starts a new stream.
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
         master.stream = stream;
         master.db = db;
@@ -307,6 +310,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     server.keyspace.policy.on_due = OnDue::Ignore;
     // This is an ordinary replay, except that a write to a slot being imported goes to the import's hidden keys.
     let result = import::replay(server, index, id, argv, &[]);
+    // This restores the expiry policy that was overridden above.
     server.update_write_restrictions();
     server.stats.total_commands_processed += 1;
     server.commands.entry_mut(id).stats.calls += 1;
