@@ -29,7 +29,7 @@ use super::import::{self, Proposal, abort};
 const SLICE_US: u64 = 500;
 /// Number of commands executed between two clock reads.
 const STEP_COMMANDS: usize = 16;
-/// Limit on the snapshot bytes buffered for execution. At the limit, the link is not read.
+/// Limit on the snapshot bytes buffered for execution. At the limit, the link is read only to complete a command.
 const WAITING_MAX: usize = 4 << 20;
 /// The limit on the bytes of writes buffered for execution, once the snapshot is complete. Within this lag the target
 /// counts as in sync.
@@ -161,6 +161,11 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     if is_snapshot_link {
         if was_in_handshake {
             import.about.state = MoveState::ReceivingSnapshot;
+        }
+        // An incomplete command is read beyond `WAITING_MAX`, so it needs a limit of its own.
+        let bytes_max = cx.config.client_query_buffer_limit.saturating_add(WAITING_MAX as u64);
+        if link.stream.len() as u64 > bytes_max {
+            abort(cx, number, "A command from the source exceeds client-query-buffer-limit");
         }
         return;
     }
