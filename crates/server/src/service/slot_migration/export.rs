@@ -966,8 +966,9 @@ pub fn cron(server: &mut Server) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for number in numbers {
         let Some(export) = server.slot_moves.exports.get(&number) else { continue };
-        // The target may claim granted slots even without the link.
-        let is_granted = export.about.state == MoveState::Granted;
+        // The target may claim granted slots even without the link. An offer does not count, because the in-sync
+        // record freezes its slots.
+        let is_granted = export.granted_at.is_some();
         if !is_granted && is_killed(server, export.client) {
             abort(server, number, LOST_TARGET);
         } else if export.is_offered {
