@@ -407,7 +407,7 @@ fn table_attempts(db: &DbState, volatile_only: bool) -> usize {
         // This many single samples find 32 evictable keys on average, so they almost never find none.
         32 * rarity
     } else if db.blessed(volatile_only) > 0 {
-        // The expiry index cannot tell blessed keys from others, so the table must be searched anyway.
+        // The expiry index may yield only blessed keys, and it lacks keys without a TTL, so the table is searched too.
         BLESSED_BATCHES_MAX
     } else {
         0

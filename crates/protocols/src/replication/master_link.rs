@@ -421,8 +421,7 @@ impl Master {
 
     /// Has nothing been received for longer than `timeout_us`?
     pub fn is_silent(&self, now: MonoTime, timeout_us: u64) -> bool {
-        // Loading does not count as silence, because a master may send nothing until the replica has loaded the
-        // snapshot.
+        // Loading does not count as silence, because this replica may not be reading the link during the load.
         self.link.is_some() && self.phase != Phase::Loading && now.since(self.last_io) > timeout_us
     }
 

@@ -165,8 +165,7 @@ fn can_wait(server: &Server) -> bool {
 
 /// Appends this turn's writes to the replication log, so that `has_lagging` counts them.
 fn log_pending_writes(server: &mut Server) {
-    // Nothing is flushed while a script is parked. Its writes so far would reach the replicas and the AOF without its
-    // remaining ones, which would break the script's atomicity.
+    // A parked script has no writes to append. The wait begins only while no script is parked, and it pauses writes.
     if server.scripting.parked.is_none() {
         // This feeds the replication log too, even if the AOF is disabled.
         aof::write_now(server);

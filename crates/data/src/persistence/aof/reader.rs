@@ -587,7 +587,7 @@ impl CommandReader {
         };
         // Do not buffer an argument that extends beyond the end of the file.
         if self.start.saturating_add(end as u64) > self.file.bytes() {
-            // No server writes an argument this long, so the length is corrupt, and the file is not merely torn.
+            // A length above both `proto-max-bulk-len` and its default counts as corruption, not as a torn tail.
             if len as u64 > self.argument_max {
                 return Err(MALFORMED);
             }
