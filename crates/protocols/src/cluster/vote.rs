@@ -27,7 +27,8 @@ pub(super) struct OpenVote {
 }
 
 impl Cluster {
-    /// Handles a replica's request for this node's vote.
+    /// Handles a replica's request for this node's vote. The caller has already raised `current_epoch` to the request's
+    /// epoch. A vote is sent once it is on disk, and a denial gets no reply of its own.
     pub(super) fn handle_auth_request(&mut self, sender: NodeKey, header: &Header) {
         // Notify the candidate of slots that were migrated to its shard, but are missing from its claim.
         self.offer_released(sender, header);
@@ -63,7 +64,8 @@ impl Cluster {
         if let Some(node) = self.nodes.get_mut(candidate) {
             node.open_vote = Some(OpenVote { master, epoch: self.current_epoch, until, is_revocable });
         }
-        // A rival that asks for votes has not won. If it wins this election, it must not be outbid.
+        // If this master votes for its rival in an irrevocable election, the rival may win and accept writes at once.
+        // The master therefore waives its right to reclaim the slots in a later epoch.
         let is_rival = self.open_dispute().is_some_and(|dispute| dispute.rival == candidate);
         if master == MYSELF && is_rival && !is_revocable {
             self.waive_arbitration();
@@ -71,7 +73,8 @@ impl Cluster {
         if let Some(node) = self.nodes.get_mut(master) {
             let is_shutdown = node.process.status.has(StatusFlags::SHUTTING_DOWN);
             let is_early = is_shutdown || request.status.has(StatusFlags::EARLY_CANDIDATE);
-            // Redis would replace a suspected master too.
+            // Remember the vote, so that the master remains a candidate of last resort if it returns within the node
+            // timeout. A suspected master is excluded, because it would be replaced without an early failover too.
             if is_early && !node.is_suspect() {
                 node.process.replaced_early = Some(EarlyVote { at: self.now.mono, successor: candidate });
             }
@@ -87,7 +90,8 @@ impl Cluster {
         if self.last_vote_epoch == self.current_epoch {
             return Err("already voted in this epoch".to_owned());
         }
-        // The former master may still use this shard's vote on the other side of a partition.
+        // While this node's own graceful failover is unsettled, its former master may still use this shard's vote on
+        // the other side of a partition.
         let is_after_failure = !header.message_flags.has(MessageFlags::FORCE_ACK);
         if is_after_failure && self.is_unsettled_winner() {
             return Err("this node's own failover is undecided".to_owned());
@@ -96,6 +100,7 @@ impl Cluster {
         let candidate = self.nodes.get(sender).filter(|node| node.is_replica()).ok_or(unknown_master)?;
         let key = candidate.master.ok_or(unknown_master)?;
         let master = self.nodes.get(key).ok_or(unknown_master)?;
+        // An arbitration is already deciding this master's graceful failover, so the request comes too late.
         if key == MYSELF && self.arbitration.is_some() && header.status.has(StatusFlags::REVOCABLE) {
             return Err("this master has aborted the failover".to_owned());
         }
@@ -106,6 +111,7 @@ impl Cluster {
             return Err("it is not in its shard's in-sync set".to_owned());
         }
         if header.status.has(StatusFlags::EARLY_CANDIDATE) {
+            // The candidate names the master process that has exited. This voter must have seen the same process exit.
             let has_exited = header.status.master_run.is_some() && self.exited_run(master) == header.status.master_run;
             let yields = if key == MYSELF {
                 self.is_yielding()

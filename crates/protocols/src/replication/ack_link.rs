@@ -55,11 +55,12 @@ impl AckLink {
         out
     }
 
-    /// Parses the heartbeats in the received bytes. None if the master has sent anything other than heartbeats, `+OK`
-    /// replies and the bulk strings of access hints.
+    /// Consumes the handshake's `+OK` replies, stores access hints for `take_access_hints`, and returns the heartbeats.
+    /// None on a protocol error: the master has sent anything else, or a message that is too long.
     pub fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
         let mut heartbeats = Vec::new();
-        // An incomplete line is not searched again for each of its fragments.
+        // An incomplete line is not searched again for each of its fragments. A buffered bulk string (`$`) is always
+        // checked, because its length determines its end.
         let may_be_complete = self.received.first() == Some(&b'$') || bytes.contains(&b'\n');
         self.received.extend_from_slice(bytes);
         let mut rest = &self.received[..];

@@ -65,10 +65,11 @@ impl Early {
         if is_due { Some(std::mem::take(&mut self.second_request)) } else { None }
     }
 
-    /// Buffers bytes received on the link.
+    /// Consumes the replies that `expect_replies` has announced (to REPLCONF, then to PSYNC), and buffers the stream
+    /// that follows them.
     ///
     /// # Errors
-    /// If the master refuses the stream.
+    /// If the master refuses either request, or a reply is too long.
     pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), Garbled> {
         while self.lines_left > 0 {
             let Some(end) = memchr::memchr(b'\n', bytes) else {
@@ -103,6 +104,7 @@ impl Early {
 
     /// Moves chunks to `stream` while it is nearly empty, or needs the rest of a long command or transaction.
     pub fn refill(&mut self, stream: &mut Stream) {
+        // `has_more` is false if the stream has parsed all its bytes, and has no command that is ready to apply.
         while stream.len() < PART_BYTES || !stream.has_more() {
             let Some(part) = self.parts.pop_front() else { break };
             self.len -= part.len();

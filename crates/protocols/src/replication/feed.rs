@@ -45,7 +45,7 @@ impl Feed {
         (Feed { sender, shared }, reader)
     }
 
-    /// Passes received bytes to the loader.
+    /// Passes received bytes to the loader. It never blocks: the caller enforces the limit with `has_room`.
     pub fn push(&self, bytes: Vec<u8>) {
         self.shared.unread.fetch_add(bytes.len(), Ordering::Relaxed);
         // A failed loader has dropped the receiver, and reports the error itself.
@@ -87,6 +87,7 @@ impl Read for FeedReader {
         while self.at == self.part.len() {
             self.part = match self.receiver.recv() {
                 Ok(part) => part,
+                // The `Feed` has been dropped, which is a clean EOF only after `finish`.
                 Err(_) if self.shared.is_whole.load(Ordering::Acquire) => return Ok(0),
                 Err(_) => return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the snapshot was aborted")),
             };

@@ -40,7 +40,8 @@ impl IncomingFile {
         IncomingFile { file, path, is_to_load: false, is_synced: false, unwritten: Arc::default() }
     }
 
-    /// Queues a write. The node is woken when the queue drains or falls below its limit.
+    /// Queues a write. The node is woken when the queue drains or falls below its limit. A failure is reported by
+    /// `is_written`.
     pub fn append(&self, bytes: Vec<u8>, queue: &DiskQueue) {
         self.push(bytes.len(), queue, move |file| {
             append_all(file, &bytes)?;

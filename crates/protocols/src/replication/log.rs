@@ -193,6 +193,7 @@ impl Log {
             Some(Block::Memory(block)) => block,
             Some(Block::Queued(block)) => block,
             Some(Block::File) => {
+                // `has` first collects the result of a completed read, which may be an error.
                 if back.has(offset)? {
                     return Ok(Some(back.bytes(offset)));
                 }
@@ -236,8 +237,8 @@ impl Log {
         (self.start..=self.end).contains(&offset)
     }
 
-    /// Spills the oldest blocks while the log's memory exceeds `memory_max`. Until the files are unlinked, their names
-    /// begin with `path`.
+    /// Queues the oldest blocks for the disk, so that at most `memory_max` bytes will remain in memory. A later call
+    /// frees the blocks that have been written. Until the files are unlinked, their names begin with `path`.
     ///
     /// # Errors
     /// The disk error of an earlier write. The blocks stay in memory, and the next call retries them.
@@ -295,6 +296,7 @@ impl Log {
         // Check for a failure first: nothing is written after a failure, so the end read afterwards is final.
         let failure = overflow.writing.failure.get().map(|error| io::Error::new(error.kind(), error.to_string()));
         let end = overflow.writing.end.load(Ordering::Acquire);
+        // Skip the blocks that were discarded while their writes were queued.
         for at in (overflow.written_end.max(self.blocks_start)..end).step_by(BLOCK_BYTES) {
             if let Some(block) = self.blocks.get_mut(((at - self.blocks_start) / BLOCK_BYTES as u64) as usize) {
                 *block = Block::File;
@@ -306,6 +308,7 @@ impl Log {
         let Some(error) = failure else { return Ok(()) };
         overflow.queued_end = end;
         overflow.writing = Writing::from(end);
+        // The retry appends to the last file, so drop the files that were started for blocks after the failed one.
         overflow.files.retain(|file| file.start <= end);
         // If all written blocks have been discarded meanwhile, the files are useless, and the retry starts a new one.
         if end <= self.blocks_start {

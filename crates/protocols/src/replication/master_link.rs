@@ -325,7 +325,7 @@ impl Master {
         }
     }
 
-    /// Returns the link to open, if a connection attempt is due.
+    /// Returns the link to open, if a connection attempt is due. `number` is a new ID for that link.
     pub fn begin_connecting(&mut self, now: MonoTime, number: u64) -> Option<LinkId> {
         if self.phase != Phase::Connect || now < self.retry_at {
             return None;
@@ -398,7 +398,8 @@ impl Master {
         RETRY_US
     }
 
-    /// Delays the next attempt after a snapshot that this server cannot load. Returns the delay in seconds.
+    /// Delays the next attempt after a snapshot that this server cannot load. Returns the delay in seconds. Call it
+    /// after `handle_closed`, which would overwrite `retry_at`.
     pub fn back_off(&mut self, now: MonoTime) -> u64 {
         let delay = snapshot_retry_us(self.unsupported_snapshots);
         self.unsupported_snapshots = self.unsupported_snapshots.saturating_add(1);
@@ -406,8 +407,8 @@ impl Master {
         delay / 1_000_000
     }
 
-    /// Schedules a full sync after a replicated command has failed. It starts immediately, unless the previous such
-    /// sync was recent.
+    /// Sets the time of the reconnection for a *repair*: the full sync after a replicated command has failed. It is
+    /// immediate, unless the previous repair was recent. The caller has already closed the link.
     pub fn schedule_repair(&mut self, now: MonoTime) {
         // A link that has lasted longer than the longest delay shows that the last repair worked, so the backoff
         // restarts.

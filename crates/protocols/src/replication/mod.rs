@@ -43,8 +43,9 @@ use temp_file::DiskQueue;
 /// The null replication ID.
 pub const NO_REPLID: &str = "0000000000000000000000000000000000000000";
 
-/// The maximum number of former replication IDs that are kept.
+/// The maximum length of `former_replids`.
 const FORMER_REPLIDS_MAX: usize = 64;
+/// The maximum length of `earlier_replids`.
 const EARLIER_REPLIDS_MAX: usize = 16;
 /// The maximum number of pairs in `applied`. At this limit, a new pair replaces the last.
 const APPLIED_MAX: usize = 1000;
@@ -72,7 +73,8 @@ pub struct Replication {
     pub replid: String,
     /// The previous replication ID, valid up to `second_repl_offset`.
     pub replid2: String,
-    /// The replication IDs that this process has replaced with IDs of its own, newest last.
+    /// The replication IDs that this process has replaced with IDs of its own, newest last. They identify a replica
+    /// whose data came from this process, and not from before a restart.
     pub former_replids: VecDeque<String>,
     /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`. They
     /// allow a partial resync of a replica that has missed several failovers.
@@ -231,7 +233,8 @@ impl Replication {
         self.is_active && self.has_history && !self.has_failed_command
     }
 
-    /// The replication ID, the offset and the stream's selected database, if a partial resync can start from them.
+    /// The replication ID, the offset and the stream's selected database, if a partial resync can start from them. On a
+    /// master, the database is a placeholder 0: the caller substitutes the one that propagation last selected.
     pub fn position(&self) -> Option<(&str, ReplOffset, u16)> {
         let is_known = self.is_resumable() && !self.is_incomplete && !self.is_applying;
         let db = self.master.as_ref().map_or(0, |master| master.db);
@@ -327,7 +330,7 @@ impl Replication {
     }
 
     /// The offset, counted from one, of the first byte that was written after `replid` was replaced. None if `replid`
-    /// is not a known former ID.
+    /// is neither `replid2` nor in `earlier_replids`.
     fn end_of_former(&self, replid: &str) -> Option<i64> {
         // An ID may occur twice. The search starts with the newest, so that its later end offset applies.
         if replid.eq_ignore_ascii_case(&self.replid2) {

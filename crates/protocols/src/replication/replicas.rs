@@ -25,8 +25,8 @@ use super::temp_file::ReadBack;
 /// The send window: bytes that a replica is sent beyond its acknowledged offset. The log retains them in case the
 /// connection breaks.
 const UNAPPLIED_MAX: u64 = 16 << 20;
-/// The maximum amount of the stream that the log retains for a replica that buffers it while loading a snapshot, in
-/// case the connection breaks.
+/// The maximum number of sent but unacknowledged bytes that the log retains for an online replica without a send
+/// window, in case the connection breaks.
 const GATHERED_MAX: u64 = 1 << 30;
 
 /// What a connection carries to its replica.
@@ -335,12 +335,13 @@ impl Replica {
     }
 
     /// The offset from which the log must be retained for this replica. `asks` is whether this server regularly
-    /// requests acknowledgements, as in `window_end`.
+    /// requests acknowledgements, as in `window_end`. None if this connection does not read the stream.
     pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
             // Without a send window, nothing bounds the unacknowledged bytes, so only the latest of them are retained.
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
-                // A replica without PSYNC2 is assumed to be a tool, for which less of the log is retained.
+                // A server may need these bytes for a partial resync. A replica without PSYNC2 is assumed to be a tool,
+                // for which only the size of one send window is retained.
                 let kept = if self.capa_psync2 { GATHERED_MAX } else { UNAPPLIED_MAX };
                 self.resumes_from()?.max(self.cursor.saturating_sub(kept))
             }
@@ -385,6 +386,7 @@ impl Replica {
 
     /// Does INFO list this connection? The RDB channel of a Redis replica is not listed separately.
     pub fn is_listed(&self) -> bool {
+        // Redis announces no version.
         let is_valkey = self.version.is_some();
         let is_rdb_channel = matches!(self.channel, Channel::Snapshot(_));
         self.is_attached() && (is_valkey || !is_rdb_channel)

@@ -98,7 +98,8 @@ impl SpoolSink {
         Ok(())
     }
 
-    /// Appends `bytes` to the spill file. Returns false if the bytes must stay in memory instead.
+    /// Appends `bytes` to the spill file. Returns false if the file has failed and the bytes must stay in memory. They
+    /// then exceed `MEMORY_MAX`, so `Spool::is_congested` pauses the snapshot.
     fn spill(&mut self, bytes: &[u8]) -> io::Result<bool> {
         let Delivery::Streamed { memory_max } = self.delivery else {
             // A snapshot that is delivered whole cannot do without the file.
@@ -231,7 +232,7 @@ impl Spool {
         Ok(Some(bytes))
     }
 
-    /// Frees the chunks that all these readers have read.
+    /// Frees the chunks that all these readers have read. Without readers, it frees nothing.
     pub fn forget_read<'a>(&mut self, readers: impl Iterator<Item = &'a SpoolReader>) {
         let least = readers.map(|reader| reader.next).min().unwrap_or(self.first);
         while self.first < least && !self.chunks.is_empty() {

@@ -137,7 +137,8 @@ pub enum FailoverRefusal {
 }
 
 impl Sentinel {
-    /// Starts a failover if one is due, and advances a running failover as far as possible.
+    /// Starts a failover if one is due, and asks the other sentinels for their votes. Then advances a running failover
+    /// as far as possible.
     pub(super) fn fail_over(&mut self, name: &str) {
         let Some(master) = self.masters.get(name) else { return };
         if self.is_failover_due(name, master) {
@@ -298,6 +299,7 @@ impl Sentinel {
         let Some(failover) = master.failover.clone() else { return };
         let timeout_us = election_us.min(master.failover_timeout_us());
         let text = master.text(&self.names);
+        // This also casts this sentinel's own vote, even in an operator's failover, which ignores the result.
         let leader = self.vote_and_find_leader(name, failover.epoch);
         let needs_election = failover.reason == Reason::Down;
         let is_elected = leader.as_ref() == Some(&self.id);
@@ -374,8 +376,8 @@ impl Sentinel {
             return;
         }
         let reason = failover.reason;
-        // If the replicas have discarded their data meanwhile, the master has the newest data, and the failover is
-        // obsolete.
+        // A master that has lost its data counts as down while its replicas refuse to sync. If it is up again, they
+        // have discarded their data, so the master has the newest data, and the failover is obsolete.
         let is_obsolete = reason == Reason::Down && failover.has_master_lost_data && master.sdown.is_none();
         let selected = if is_obsolete { None } else { self.best_replica(name, reason) };
         let Some(address) = selected else {
@@ -601,9 +603,11 @@ impl Sentinel {
         master.sdown = None;
         master.odown = None;
         master.failover = None;
+        // This makes the next hello message due at once.
         master.last_hello = None;
         // A later failure of the master is a new incident, and must not be delayed by this one.
         master.last_failover = None;
+        // Forget any report of the master that it is outside its in-sync set.
         master.excluded_at = None;
         let replicas = std::mem::take(&mut master.replicas);
         // The key 0 is a placeholder until the new instance is created below.
@@ -663,6 +667,7 @@ impl Sentinel {
         let now = self.now.mono;
         let info = ServerInfo::parse(text);
         let Some(instance) = self.instances.get_mut(&key) else { return };
+        // This is the name under which the server's group is monitored. Another sentinel has none.
         let Some(name) = instance.master.clone() else { return };
         let changes = store_info(instance, &info, text, now);
         let role = instance.role_reported;
@@ -676,6 +681,7 @@ impl Sentinel {
             }
             let follows = info.master.as_ref().is_some_and(|followed| self.names.is_same(followed, &master.address));
             let has_synced = follows && !info.was_never_linked;
+            // `is_demoted` marks a former master, which is promoted only as a last resort until it has synced.
             if has_synced {
                 replica.is_demoted = false;
             }
@@ -793,6 +799,7 @@ impl Sentinel {
         let old_address = master.address.clone();
         let has_master_lost_data = failover.has_master_lost_data;
         debug_assert!(failover.epoch <= self.current_epoch, "the current epoch never decreases");
+        // The higher epoch makes the other sentinels adopt the new master from the hello messages below.
         master.config_epoch = failover.epoch;
         self.needs_save = true;
         let master_text = master.text(&self.names);
@@ -860,7 +867,8 @@ fn store_info(instance: &mut Instance, info: &ServerInfo, text: &[u8], now: Mono
         has_new_role: role != instance.role_reported,
         has_new_master: instance.info_at.is_none() || instance.info.master != info.master,
     };
-    // Restarts in quick succession count as one outage, so keep the time from before the first restart.
+    // `previous_run_seen` is when the server was last seen before a restart. If the previous process was itself only
+    // just started, both restarts count as one outage, so keep the time from before the first.
     let is_same_outage = instance.previous_run_seen.is_some() && instance.info.uptime_seconds <= RECENT_START_SECONDS;
     if changes.has_rebooted && !is_same_outage {
         instance.previous_run_seen = instance.info_at;

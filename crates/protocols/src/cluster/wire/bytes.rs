@@ -84,7 +84,7 @@ pub(super) fn put_u64(out: &mut Vec<u8>, value: u64) {
     out.extend_from_slice(&value.to_be_bytes());
 }
 
-/// Writes a string into a fixed-size field, followed by at least one NUL.
+/// Writes a string into a fixed-size field, followed by at least one NUL. A longer string is truncated.
 pub(super) fn put_text(out: &mut Vec<u8>, text: &str, field_bytes: usize) {
     let end = out.len() + field_bytes;
     out.extend_from_slice(&text.as_bytes()[..text.len().min(field_bytes - 1)]);

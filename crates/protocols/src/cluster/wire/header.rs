@@ -10,6 +10,7 @@ use crate::cluster::slots::SlotSet;
 pub const HEADER_BYTES: usize = 2256;
 /// Bytes of an address in text.
 pub(super) const IP_BYTES: usize = 46;
+/// Redis leaves 30 bytes of the header unused. `Status` occupies their end, and this many remain before it.
 const UNUSED_BYTES: usize = 30 - STATUS_BYTES;
 
 /// Header flags that describe the message itself.
@@ -109,6 +110,7 @@ impl Header {
         let bus_port = reader.u16()?;
         let flags = NodeFlags(reader.u16()?);
         let is_cluster_down = reader.u8()? != 0;
+        // The message flags take three bytes, of which only the first is used.
         let [message_flags, _, _] = reader.array()?;
         let header = Header {
             sender,

@@ -36,8 +36,8 @@ pub const HEAD_BYTES: usize = LIGHT_HEADER_BYTES;
 /// Set in the type of a light packet.
 const LIGHT: u16 = 0x8000;
 
-/// The maximum length of a packet other than a Pub/Sub message. It is enough for gossip about every node of the largest
-/// cluster.
+/// The maximum length of a packet other than a Pub/Sub or module message. It is enough for gossip about every node of
+/// the largest cluster.
 const PLAIN_BYTES_MAX: usize = 16 << 20;
 /// The maximum length of any packet. The largest is a Pub/Sub message, whose channel and payload are command arguments
 /// of at most 512 MiB each.
@@ -150,10 +150,11 @@ pub enum Malformed {
     Packet,
 }
 
-/// The length of the next packet in the stream. `None` if more bytes are needed.
+/// The length of the next packet in the stream, which may not have arrived in full. `None` until its first `HEAD_BYTES`
+/// have arrived.
 ///
 /// # Errors
-/// `Malformed::Stream` if the header is invalid or the packet is too long.
+/// `Malformed::Stream` if the signature is wrong, or the length is out of range.
 pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
     let known = stream.len().min(SIGNATURE.len());
     if stream[..known] != SIGNATURE[..known] {
@@ -186,7 +187,7 @@ impl Packet {
     /// Reads a packet that `frame` has measured.
     ///
     /// # Errors
-    /// If its length does not exactly match its kind and counts.
+    /// If its version or kind is unsupported, a field is invalid, or its length does not match its kind and counts.
     pub fn parse(packet: &[u8]) -> Result<Packet, Malformed> {
         let mut reader = Reader::new(packet);
         // Skip the signature and the length, which `frame` has checked.

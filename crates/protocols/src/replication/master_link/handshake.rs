@@ -246,7 +246,8 @@ impl Master {
         if line.starts_with('$') {
             return None;
         }
-        // The replication user may lack permission for this check, which Redis does not perform at all.
+        // The replication user may lack permission for this check, which Redis does not perform at all. Only a server
+        // without cluster support is certainly not the expected node.
         let is_tolerated_error = line.starts_with('-') && !line.contains("cluster support disabled");
         if line == expected_master_id(greeting) || is_tolerated_error {
             Some(self.request_sync(greeting))
@@ -314,6 +315,7 @@ impl Master {
     /// because the snapshot's header follows.
     fn handle_psync_reply(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let mut words = line.split_ascii_whitespace();
+        // These two flags describe only the latest reply.
         self.has_yielded = false;
         self.has_pinning_conflict = line.starts_with("-NOMASTERLINK") && line.contains("cluster-pinned-databases");
         // `has_complete_stream` claims that the previous link delivered all of the master's writes. A master that
@@ -357,6 +359,7 @@ impl Master {
                 Some(self.begin_dual_channel(client.map(Way::Redis)))
             }
             Some("+DUALCHANNELSYNC") if !self.uses_dual_channel() => Some(self.begin_dual_channel(Some(Way::Valkey))),
+            // This is Valkey's reply to SYNC on the second connection.
             Some(word) if word.starts_with("$ENDOFF:") => Some(self.ask_for_stream(line)),
             // `+CONTINUE` is valid only in reply to a request for a partial resync.
             Some("+CONTINUE") if greeting.offset.is_some() && !self.uses_dual_channel() => {
@@ -465,6 +468,7 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, us
     if !greeting.announced_ip.is_empty() {
         request(&[b"REPLCONF", b"ip-address", &greeting.announced_ip]);
     }
+    // If the snapshot is loaded directly from the socket, compression costs more time than it saves.
     if loads_directly {
         request(&[b"REPLCONF", b"rdb-no-compress", b"1"]);
     }
