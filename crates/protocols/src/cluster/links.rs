@@ -20,8 +20,8 @@ use crate::base::time::{MonoTime, Now};
 
 /// Microseconds from one attempt to open a link to the next.
 const RETRY_US: u64 = 100_000;
-/// The retry delay after an established link has closed. It is shorter than `RETRY_US`, because either the peer accepts
-/// a new connection at once, or its process has exited.
+/// The retry delay for a node that has had a link and has refused at most one connection. It is shorter than
+/// `RETRY_US`, because either the peer accepts a new connection at once, or its process has exited.
 const FIRST_RETRY_US: u64 = 30_000;
 /// The interval between connection attempts by hostname, each of which queries DNS.
 const DNS_RETRY_US: u64 = 1_000_000;
@@ -84,6 +84,7 @@ impl Link {
 #[derive(Debug, Default)]
 pub(super) struct Links {
     by_number: BTreeMap<u64, Link>,
+    /// The last number that was assigned. Numbers start at 1 and are never reused.
     next: u64,
 }
 
@@ -138,7 +139,7 @@ impl Cluster {
         link_id(self.links.add(link))
     }
 
-    /// Handles the successful opening of an outbound link.
+    /// Handles the successful opening of an outbound link, and pings the node on it.
     pub fn handle_connected(&mut self, now: Now, link: LinkId, peer_ip: IpAddr, local_ip: IpAddr) {
         self.now = now;
         let Some(open) = self.links.by_number.get_mut(&link.number) else { return };
@@ -186,6 +187,7 @@ impl Cluster {
         if let Some(link) = self.links.by_number.get_mut(&number) {
             link.received = rest;
         }
+        // The packets may have brought the offset or the votes that a failover is waiting for.
         self.manual_step();
         self.arbitration_step();
         self.election_step();
@@ -198,6 +200,7 @@ impl Cluster {
         // Handling a packet may close its link.
         while let Some(link) = self.links.by_number.get(&number) {
             let rest = &stream[done..];
+            // `frame` returns the length that the packet declares, even if the rest of the packet has yet to arrive.
             let length = match wire::frame(rest) {
                 Ok(Some(length)) if link.node.is_some() || length <= UNIDENTIFIED_BYTES_MAX => length,
                 Ok(None) => break,
@@ -232,6 +235,7 @@ impl Cluster {
             if end == LinkEnd::Eof
                 && let Some(node) = self.nodes.get_mut(key)
             {
+                // A clean EOF is part of the evidence that the peer's process has exited; see `process`.
                 node.process.eof_at = Some(now.mono);
             }
             // A master stops serving if enough nodes have disconnected to replace it.
@@ -252,6 +256,7 @@ impl Cluster {
             // The hostname may be stale, or resolvable only by clients, so this failure says nothing about the node's
             // last IP address.
             if !node.has_address() {
+                // The hostname is the only route to this node, so start its timeout as for an unanswered ping.
                 node.ping_sent.get_or_insert(now);
             }
             return;
@@ -263,6 +268,7 @@ impl Cluster {
         }
         // Failure detection relies on an unanswered ping, so record one even if there is no link to send it on.
         node.ping_sent.get_or_insert(now);
+        // Only a link that has lasted is reopened at once, so a peer that accepts and closes causes no busy loop.
         let was_stable = link.is_open && now.mono.since(link.created.mono) > RETRY_US;
         let delay_us = if was_stable {
             0
@@ -276,6 +282,7 @@ impl Cluster {
             self.suspect_if_exited(key);
         }
         self.open_links();
+        // If the node is this replica's master, the evidence of its exit may now be sufficient for an election.
         self.election_step();
         self.finish_call();
     }
@@ -378,7 +385,7 @@ impl Cluster {
         }
     }
 
-    /// Closes the outbound or inbound link with a node, or both. For tests.
+    /// DEBUG CLUSTERLINK KILL: closes the outbound or inbound link with a node, or both.
     pub fn kill_links(&mut self, now: Now, key: NodeKey, outbound: bool, inbound: bool) {
         self.now = now;
         let Some(node) = self.nodes.get(key) else { return };
@@ -429,7 +436,8 @@ impl Cluster {
         self.links.iter().filter(|(_, link)| is_of_peer(link)).map(|(number, _)| number).last()
     }
 
-    /// Records which node an inbound link belongs to.
+    /// Records that a packet from the node `key` has arrived on a link. The first packet makes an inbound link the
+    /// node's current one, and the second marks it as established. Does nothing for an outbound link.
     pub(super) fn identify_link(&mut self, number: u64, key: NodeKey) {
         let Some(link) = self.links.by_number.get_mut(&number) else { return };
         if !link.is_inbound {
@@ -438,6 +446,7 @@ impl Cluster {
         link.is_established = link.node == Some(key);
         if link.is_established {
             if let Some(node) = self.nodes.get_mut(key) {
+                // The node has no current inbound link if a newer one replaced this link and has closed since.
                 node.inbound.get_or_insert(number);
             }
             return;
@@ -459,12 +468,14 @@ impl Cluster {
     pub(super) fn header(&self) -> Header {
         let myself = self.nodes.myself();
         let master = myself.master.and_then(|master| self.nodes.get(master));
+        // A replica advertises the slots and the configuration epoch of its master.
         let claim = master.unwrap_or(myself);
         let (port, other_port) = self.wire_ports(&myself.address);
         let mut flags = myself.flags;
         if myself.is_replica() && master.is_some_and(|master| master.flags.has(NodeFlags::FAIL)) {
             flags = flags.or(NodeFlags::MY_MASTER_FAILED);
         }
+        // `PAUSED` declares `repl_offset` final for a manual failover.
         let is_paused = self.manual.has_sent_offset() && self.local.is_paused;
         let mut status = self.own_status();
         // A master that has paused for a graceful failover announces whether it may still abort that failover.
@@ -500,7 +511,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a module message without a payload to a Russet node. Returns false if the node cannot receive it.
+    /// Sends a module message without a payload, whose module ID `id` is the signal. Returns false if the node is not
+    /// known to run Russet or has no open outbound link.
     pub(super) fn send_signal(&mut self, key: NodeKey, id: [u8; 8]) -> bool {
         let is_russet = self.nodes.get(key).is_some_and(|node| node.process.status.is_from_russet());
         if !is_russet {
@@ -533,7 +545,8 @@ impl Cluster {
         {
             self.add_receiver_status(&mut header.status, receiver);
         }
-        // Only the replica of a revocable failover may take the offset as final, and start an election.
+        // During a failover that this master can still revoke, only the replica that it has paused for (`rival`) may
+        // take the offset as final and start an election.
         if let Some(dispute) = self.manual.dispute()
             && let Some(header) = &mut packet.header
             && self.links.get(number).and_then(|link| link.node) != Some(dispute.rival)
@@ -558,13 +571,13 @@ impl Cluster {
         self.links.get(number).filter(|link| link.is_open).map(|_| number)
     }
 
-    /// The nodes with an open outbound link.
+    /// The nodes that have completed their handshake and have an open outbound link.
     pub(super) fn linked_nodes(&self) -> Vec<NodeKey> {
         let nodes = self.nodes.iter().filter(|(key, node)| *key != MYSELF && !node.flags.has(NodeFlags::HANDSHAKE));
         nodes.map(|(key, _)| key).filter(|key| self.open_link_to(*key).is_some()).collect()
     }
 
-    /// Sends a client's message to all nodes, or to those of this shard.
+    /// Sends a Pub/Sub message to all linked nodes, or with `is_sharded` only to those of this shard.
     pub fn publish(&mut self, now: Now, channel: &[u8], message: &[u8], is_sharded: bool) {
         self.now = now;
         let shard = self.nodes.my_master();

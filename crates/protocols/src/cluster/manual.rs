@@ -181,8 +181,10 @@ impl Cluster {
         self.manual.is_master_paused() || self.arbitration.is_some()
     }
 
-    /// Handles a request to take over from this replica's master, which is shutting down or failing back.
+    /// Handles a request to take over from this replica's master, which is shutting down or failing back. The request
+    /// is ignored, without a reply, if this replica is unfit or is already in a manual failover.
     fn handle_takeover_request(&mut self, master: NodeKey) {
+        // `is_not_durable` means that persistence is failing, or that the first AOF is still being written.
         let is_fit = self.local.is_master_link_up && self.allows_automatic_failover() && !self.readiness.is_not_durable;
         if is_fit && self.manual.as_replica.is_none() {
             let is_leaving = self.master_node().is_some_and(|node| node.process.status.has(StatusFlags::SHUTTING_DOWN));
@@ -218,6 +220,7 @@ impl Cluster {
         }
         log::warning(&format!("Manual failover requested by replica {}.", node.shown_with_address()));
         let pause_end = self.now.mono.plus_us(timeout_us.saturating_mul(2));
+        // `can_arbitrate_with` assumes support in a node that has sent no heartbeat yet, so require a heartbeat.
         let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
         let until = if is_revocable { self.now.mono.plus_us(self.revocation_delay_us()) } else { pause_end };
         self.manual.as_master =
@@ -242,22 +245,26 @@ impl Cluster {
         if master.replica != sender || master.link != link {
             return;
         }
+        // Expire the timeout, so that the next `paused_master_step` resumes writes.
         master.until = self.now.mono;
         // The replica has not won, so there is nothing to arbitrate.
         self.waive_arbitration();
         self.wake_at(self.now.mono);
     }
 
-    /// Gives up this master's right to revoke its failover.
+    /// Waives this master's right to revoke its failover. If an arbitration is running, it is aborted and writes
+    /// resume.
     pub(super) fn waive_arbitration(&mut self) {
         if let Some(master) = &mut self.manual.as_master {
             master.is_revocable = false;
+            // Remove the dispute from nodes.conf.
             self.save_later(SaveNeed::Lazy);
         }
         self.end_arbitration();
     }
 
-    /// Records the offset at which this replica's master has paused.
+    /// Handles a header with the flag `PAUSED`: records the offset at which this replica's master has paused. Only the
+    /// first such header of an attempt counts.
     pub(super) fn note_paused_master(&mut self, sender: NodeKey, header: &Header) {
         let revocation_time = self.now.mono.plus_us(self.revocation_delay_us());
         let Some(replica) = &mut self.manual.as_replica else { return };
@@ -348,7 +355,8 @@ impl Cluster {
         if now >= master.until {
             log::warning("Manual failover timed out.");
             self.abort_pause();
-            // A second attempt would use up the time that a shutdown has for its final save.
+            // If this master requested the failover for its shutdown, it asks no further replica: a second attempt
+            // would use up the time that the shutdown has for its final save.
             let asked_at_shutdown = self.manual.shutdown_failover.as_ref().and_then(|failover| failover.last);
             if asked_at_shutdown == Some(master.replica) {
                 self.manual.shutdown_failover = None;
@@ -378,7 +386,7 @@ impl Cluster {
         }
     }
 
-    /// Ends a manual failover, whatever its outcome.
+    /// Clears both sides of a manual failover and any arbitration, whatever the outcome, and resumes writes.
     pub(super) fn end_manual_failover(&mut self) {
         self.end_arbitration();
         self.manual.deferred_request = None;

@@ -216,6 +216,7 @@ pub struct Cluster {
     pub local: LocalState,
     /// The server's readiness to serve or be promoted. The caller updates it before each call.
     pub readiness: Readiness,
+    /// The random ID of this process, by which other nodes detect a restart.
     run: RunId,
     /// The status flags that were last announced to all nodes.
     announced: StatusFlags,
@@ -285,11 +286,12 @@ pub struct Cluster {
     /// The slots whose reads are served here without further checks for READONLY connections.
     served_reads: SlotSet,
     next_cron: MonoTime,
+    /// The earliest time at which `finish_call` writes nodes.conf for `SaveNeed::Batched`.
     next_gathered_save: MonoTime,
     next_random_ping: MonoTime,
     /// An extra wake-up time before the next cron run.
     alarm: Option<MonoTime>,
-    /// Whether the cached pongs that `take_answers` returned may be out of date.
+    /// Whether the pongs that `take_answers` prepared for the ping responder may be out of date.
     has_stale_pongs: bool,
 }
 
@@ -432,6 +434,7 @@ impl Cluster {
         if now.mono >= self.next_cron {
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_stale_pongs = true;
+            // Other nodes regard a replica with offset 0 as loading, so a change is broadcast at once.
             let is_loading = self.is_loading(MYSELF);
             if is_loading != self.was_loading {
                 self.was_loading = is_loading;
@@ -495,6 +498,7 @@ impl Cluster {
     fn finish_call(&mut self) {
         if self.needs_state_update {
             self.needs_state_update = false;
+            // If the peer of a slot migration has failed over, the migration continues with its successor.
             self.follow_open_slots();
             self.update_confirmation();
             self.update_state();
@@ -533,6 +537,7 @@ impl Cluster {
         if let Some(offset) = self.master_node().map(|master| master.repl_offset) {
             self.slot_loss_offsets.extend(lost.iter().map(|slot| (slot, offset)));
         }
+        // The keys of a slot are deleted only if another master owns it. An unassigned slot keeps its keys.
         let (taken, free): (Vec<Slot>, Vec<Slot>) = lost.iter().partition(|slot| self.nodes.owner(*slot).is_some());
         if !taken.is_empty() {
             // A replica receives the deletions from its master.
@@ -624,7 +629,7 @@ impl Cluster {
     }
 
     /// The internal secret with which this node authenticates to a Redis 8 node. It is `NodeId::ZERO` if the secret is
-    /// not set or not shared.
+    /// not set, or is not shared because `cluster-bus-secret` is configured. A secret has the format of a node ID.
     pub fn secret(&self) -> &NodeId {
         match &self.secret {
             Some(secret) if self.settings.shares_internal_secret => secret,

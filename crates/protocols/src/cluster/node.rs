@@ -478,7 +478,8 @@ impl Nodes {
         assert!(before.is_none(), "two nodes with one id");
     }
 
-    /// Removes a node, its slots, and the failure reports by and about it.
+    /// Removes a node and the failure reports by and about it. Its slots become unassigned, and its replicas are left
+    /// without a known master.
     pub fn remove(&mut self, key: NodeKey) -> Option<Node> {
         assert!(key != MYSELF, "this node is never removed");
         let node = self.by_key.remove(&key)?;
@@ -539,7 +540,7 @@ impl Nodes {
         if myself.is_master() { Some(MYSELF) } else { myself.master }
     }
 
-    /// Is the slot's owner this node's master, or another node of its shard?
+    /// Is the slot's owner this node, its master, or another node with the same shard ID?
     pub fn is_in_own_shard(&self, slot: Slot) -> bool {
         self.owner(slot).is_some_and(|owner| {
             Some(owner) == self.my_master()

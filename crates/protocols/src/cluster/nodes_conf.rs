@@ -111,13 +111,15 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
     for line in &lines {
         set_master_and_slots(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
+    // Drop outdated states: a migrating slot that has left this shard, and an importing slot that has arrived.
     let File { nodes, migrating, importing, .. } = &mut file;
     migrating.retain(|slot, _| nodes.is_in_own_shard(*slot));
     importing.retain(|slot, _| nodes.my_master().is_none_or(|own| nodes.owner(*slot) != Some(own)));
     Ok(file)
 }
 
-/// The nodes that the lines describe. If a node has several lines, the last one counts.
+/// The nodes that the lines describe, without their masters and slots. If another node has several lines, the last one
+/// counts. For this node, the line with the flag `myself` counts.
 fn nodes_of(lines: &[Line<'_>], now: Now, rng: &mut Rng) -> Result<Nodes, CorruptNodesConf> {
     let mut parse =
         |line: &Line<'_>| node_of(line, now, rng).map_err(|why| CorruptNodesConf { line: line.number, why });
@@ -168,14 +170,18 @@ fn parse_line<'a>(words: &[&'a str], number: usize) -> Result<Line<'a>, &'static
 /// Builds a node from a line's flags, epoch and address. `set_master_and_slots` sets its master and slots once all
 /// nodes exist.
 fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static str> {
+    // Give the node exactly one role, even if the line names both or neither.
     let flags = if line.flags.has(NodeFlags::REPLICA) {
         line.flags.without(NodeFlags::MASTER)
     } else {
         line.flags.or(NodeFlags::MASTER)
     };
+    // The shard ID is random unless the line has a `shard-id` field.
     let mut node = Node::new(line.id, NodeId::random(rng), flags.without(NodeFlags::HANDSHAKE), now.mono);
+    // The epoch in a replica's line is that of its master.
     node.config_epoch = if flags.has(NodeFlags::REPLICA) { 0 } else { line.config_epoch };
     if line.pong_ms > 0 {
+        // The pong predates this process, so it gets the earliest monotonic time.
         node.pong_received = Some(Now { mono: MonoTime(0), unix_us: line.pong_ms.saturating_mul(1000) });
     }
     let mut parts = line.address.split(',');
@@ -227,7 +233,7 @@ fn set_master_and_slots(file: &mut File, line: &Line<'_>) -> Result<(), &'static
         }
     }
     for word in &line.slots {
-        // A replica owns no slots, but shares its master's open ones, which stand in brackets.
+        // A replica owns no slots, but shares its master's open (migrating or importing) slots, which are in brackets.
         if is_replica && !word.starts_with('[') {
             continue;
         }
@@ -329,6 +335,7 @@ impl Cluster {
             Some(transport) => (self.client_ip(node, transport), self.client_port(node, transport.is_tls)),
         };
         let _ = write!(out, "{} {ip}:{port}@{bus_port}", node.id);
+        // In nodes.conf, the hostname keeps its position before the `key=value` fields even if it is empty.
         if for_file || !node.hostname.is_empty() {
             let _ = write!(out, ",{}", node.hostname);
         }

@@ -52,10 +52,11 @@ impl Cluster {
             && self.nodes.owner(slot) != Some(master)
             && let Some(source) = self.importing_from(slot).map(|node| node.shard_id).or(self.owning_shard(slot))
         {
+            // `slot_loss_offsets` has the master's offset at which this shard last lost the slot, as seen on the bus.
+            // An assignment that precedes that offset in the stream is already outdated.
+            let is_outbid = self.slot_loss_offsets.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
             // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
             // first, this replica claims the slot.
-            // An assignment that precedes the loss of the slot in the stream is already outdated.
-            let is_outbid = self.slot_loss_offsets.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
             self.pending_assignments.insert(slot, Assignment { source, is_outbid });
             return;
         }
@@ -66,6 +67,7 @@ impl Cluster {
         }
         self.set_migration_state(slot, action);
         if action == SlotAction::Node(master) {
+            // The master already owns the slot, or the slot is unassigned and not being imported.
             self.nodes.assign(slot, Some(master));
         }
         self.mark_changed(SaveNeed::Lazy);
@@ -104,8 +106,9 @@ impl Cluster {
         })
     }
 
-    /// After this replica's promotion, keeps its outbid assignments and pings the other masters for their claims. Slots
-    /// in the importing state need no such record, and with an in-sync set its records decide ownership instead.
+    /// After this replica's promotion, keeps the outbid ones among its former `assignments` and pings all linked nodes,
+    /// so that each source either claims or releases its slot. Slots in the importing state need no such record. If the
+    /// shard has an in-sync set, nothing is kept, because the set's records decide ownership.
     pub(super) fn await_releases(&mut self, mut assignments: BTreeMap<Slot, Assignment>) {
         assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
         if !assignments.is_empty() && !self.has_in_sync_set() {
@@ -121,8 +124,8 @@ impl Cluster {
         self.pending_assignments.contains_key(&slot)
     }
 
-    /// Marks the assignments that lose to this claim by another master. That can happen because the assignee takes a
-    /// new epoch only if it was importing the slot.
+    /// Applies the claim of the master `sender` to the pending assignments. A replica marks those that the claim
+    /// outbids, and a promoted replica drops those that it has lost.
     pub(super) fn mark_outbid_assignments(&mut self, sender: NodeKey, epoch: u64, slots: &SlotSet) {
         if self.nodes.myself().is_master() {
             self.drop_lost_assignments(sender, slots);
@@ -133,6 +136,8 @@ impl Cluster {
             return;
         }
         for (slot, assignment) in &mut self.pending_assignments {
+            // A master that was importing the slot takes the highest epoch when it accepts the slot. Otherwise it keeps
+            // its epoch, and loses to this claim.
             if slots.has(*slot) && !self.importing.contains_key(slot) {
                 assignment.is_outbid = true;
             }
@@ -150,7 +155,8 @@ impl Cluster {
         }
     }
 
-    /// Notes that the target of this slot's migration may have copies of keys that are still here.
+    /// Notes that the target of this slot's migration may have copies of keys that are still here, which makes those
+    /// keys read-only. Does nothing unless the slot is migrating.
     pub fn doubt(&mut self, slot: Slot) {
         if self.migrating.contains_key(&slot) && !self.in_doubt.has(slot) {
             log::warning(&format!(
@@ -190,6 +196,7 @@ impl Cluster {
             SlotAction::Migrating(to) => {
                 let earlier_target = self.migrating.insert(slot, to);
                 if earlier_target.is_none() {
+                    // `in_doubt` is not cleared when a migration ends, so a new migration must reset it.
                     self.in_doubt.remove(slot);
                 }
             }
@@ -203,7 +210,8 @@ impl Cluster {
         }
     }
 
-    /// Updates the open slots after topology changes: after a failover, the shard's new master continues the migration.
+    /// Updates the open slots after topology changes. If a source or target has failed over, its successor continues
+    /// the migration. A state is dropped once its slot has moved, or if its peer is now this shard's master.
     pub(super) fn follow_open_slots(&mut self) {
         let own = self.nodes.my_master();
         let has_arrived = |slot: Slot| own.is_some() && self.nodes.owner(slot) == own;
@@ -235,6 +243,7 @@ impl Cluster {
         if node.is_replica() {
             return node.master;
         }
+        // A failed master cannot announce its demotion, so look for its successor by shard ID once it has no slots.
         if !node.flags.has(NodeFlags::FAIL) || node.slot_count > 0 {
             return None;
         }
@@ -243,13 +252,13 @@ impl Cluster {
             |other: &Node| other.is_master() && !other.is_suspect() && other.config_epoch > node.config_epoch;
         let is_heir = |other: &Node| other.shard_id == node.shard_id && (other.is_voter() || is_newer(other));
         let heirs = self.nodes.iter().filter(|(other, node)| *other != key && is_heir(node));
-        // A successor with slots is preferred.
+        // A successor with slots (a voter) is preferred.
         heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }
 
     /// Notifies the sender of `header`, a master or candidate, of slots that this node assigns to its shard but that it
     /// does not claim. This happens when SETSLOT NODE has reached only the source. The message is an UPDATE about the
-    /// receiver itself, with epoch 0, and is sent only to Russet nodes.
+    /// receiver itself, with epoch 0, and is sent only to Russet nodes. They handle it in `claim_released`.
     pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
         let Some(shard_id) = self.nodes.get(target).map(|node| node.shard_id) else { return };
         if !header.status.is_from_russet() || !self.nodes.myself().is_master() {
@@ -270,8 +279,8 @@ impl Cluster {
         }
     }
 
-    /// Completes the import of the slots that `source`, the sender of `header`, has assigned to this shard. Their
-    /// outbid assignments become valid again.
+    /// Handles the message of `offer_released`: completes the import of the `offered` slots, which `source`, the sender
+    /// of `header`, has assigned to this shard. Their outbid assignments become valid again, on a replica too.
     ///
     /// That a header omits a slot does not prove such an assignment: the source may have moved the slot to a third node
     /// after this import was abandoned.

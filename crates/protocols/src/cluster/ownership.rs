@@ -17,11 +17,13 @@ impl Cluster {
     pub(super) fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let Some(node) = self.nodes.get(sender) else { return false };
         let is_from_replica = !header.is_from_master();
+        // Only a replica's header from a node that is known as a master with slots (a voter) is checked.
         if !node.is_voter() || !is_from_replica {
             return false;
         }
-        // A candidate's header already carries the epoch in which it will win. Redis and Valkey do not flag their
-        // elections, so use the time of their promotion instead.
+        // A promoted node's `config_epoch` is the epoch of its election, so a lower `current_epoch` predates the
+        // promotion. An equal one does so only if the sender was still a candidate. Redis and Valkey do not flag their
+        // elections, so they count as candidates for one node timeout after their promotion.
         let may_be_candidate = if header.status.is_from_russet() {
             header.status.has(StatusFlags::ELECTING)
         } else {
@@ -41,8 +43,8 @@ impl Cluster {
         };
         let master = self.nodes.find(&master_id).filter(|master| *master != sender);
         if node.is_replica() && node.master == master {
-            // A delayed header from the new master may have made this replica follow the former master again, so
-            // correct that.
+            // The sender's role is unchanged. However, a delayed header from the new master may have made this replica
+            // follow the sender, its former master, again. In that case, return to the master that has the slots.
             let is_my_master = self.nodes.myself().master == Some(sender);
             let follows_voter = master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter);
             if is_my_master && follows_voter {
@@ -52,7 +54,8 @@ impl Cluster {
         }
         if node.is_master() {
             log::notice(&format!("Node {} is now a replica of node {master_id}", node.shown_with_address()));
-            // The demoted node's slots pass directly to its new master, so that no request finds them unassigned.
+            // The demoted node's slots pass directly to its new master, so that no request finds them unassigned. As a
+            // replica's header, this one carries the epoch and slots of that master.
             if let Some(master) = master.filter(|master| *master != MYSELF) {
                 self.apply_newer_claim(master, header.config_epoch, &header.slots);
             }
@@ -62,7 +65,8 @@ impl Cluster {
     }
 
     /// Notes that another node is a replica. `master` is None if this node does not know its master yet. `MIGRATE_TO`,
-    /// which makes a master eligible for a spare replica, passes from the node to its master.
+    /// which makes a master eligible for a spare replica, passes from the node to its master. If the node was this
+    /// replica's master, this replica follows `master` instead.
     fn set_replica(&mut self, key: NodeKey, master: Option<NodeKey>) {
         let shard_id = master.and_then(|master| self.nodes.get(master)).map(|master| master.shard_id);
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -103,6 +107,7 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(sender) else { return };
         let is_master = header.is_from_master();
         if is_master {
+            // Remember the slots that the sender owns here but no longer claims, for `takes_slot`.
             node.note_claim(header.config_epoch, &header.slots);
             if header.config_epoch > node.config_epoch {
                 node.config_epoch = header.config_epoch;
@@ -155,8 +160,8 @@ impl Cluster {
         }
     }
 
-    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `apply_claim`. Does nothing
-    /// unless `epoch` is higher than the epoch known for that master.
+    /// Records `epoch` as the configuration epoch of `master` and applies its claim with `apply_claim`. A node that was
+    /// known as a replica becomes a master. Does nothing unless `epoch` is higher than the epoch known for the node.
     fn apply_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
@@ -168,7 +173,8 @@ impl Cluster {
         self.mark_changed(SaveNeed::Synced);
     }
 
-    /// Assigns to a master the slots that it claims, except those whose current owner has an equal or higher epoch.
+    /// Assigns to a master the slots that it claims, except those that their owner still claims with an equal or higher
+    /// epoch. If this node or its master thereby loses its last slot, this node may replicate another master.
     fn apply_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
         let claiming_shard = self.nodes.get(claimer).map(|node| node.shard_id);
@@ -182,6 +188,7 @@ impl Cluster {
         if let Some(node) = self.nodes.get_mut(claimer).filter(|node| node.slot_count == 0) {
             forget_failure(node);
         }
+        // After a failover within this shard, the new master continues the migrations, so their states are kept.
         let is_failover = claiming_shard == Some(self.nodes.myself().shard_id);
         for slot in taken {
             self.nodes.assign(slot, Some(claimer));
@@ -216,7 +223,8 @@ impl Cluster {
         let successor_key = self.master_to_follow(claimer);
         let Some(successor) = self.nodes.get(successor_key) else { return };
         let is_failover = master.shard_id == successor.shard_id;
-        // A shard whose in-sync record gives it slots will claim them again, so it does not follow another shard.
+        // Under `sync-replication`, a shard's in-sync record can assign slots to it regardless of other claims. Such a
+        // shard will claim them again, so it does not follow another shard.
         let may_change_shard = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots;
         if is_failover || may_change_shard {
             log::notice(&format!(
@@ -248,6 +256,7 @@ impl Cluster {
         let myself = self.nodes.myself();
         let collides = myself.is_master() && header.is_from_master() && header.config_epoch == myself.config_epoch;
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
+        // That is the case while a majority has yet to confirm its slots, or to decide its graceful failover.
         let may_be_replaced = self.is_unconfirmed() || self.open_dispute().is_some();
         if !collides || myself.id >= other.id || may_be_replaced {
             return;

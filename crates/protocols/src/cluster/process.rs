@@ -76,6 +76,7 @@ impl Process {
     pub(super) fn has_saved_writes(&self) -> bool {
         match self.inbound_flags.durability() {
             Durability::None => false,
+            // A snapshot has all writes only if it is the final one of a shutdown.
             Durability::Rdb => self.inbound_flags.has(StatusFlags::SHUTTING_DOWN),
             Durability::Aof | Durability::AofAlways => true,
         }
@@ -115,6 +116,7 @@ impl Cluster {
         if header.status.run.is_some() && header.status.run == node.process.duplicate_run {
             return true;
         }
+        // The known process is the one that has answered on the outbound link.
         let linked_run = node.link.and_then(|link| self.links.get(link)?.run);
         let is_silent = node.ping_sent.is_some_and(|ping| now.since(ping.mono) > PROBE_US);
         if linked_run.is_none() || linked_run == header.status.run {
@@ -149,7 +151,8 @@ impl Cluster {
     /// Records the status in a heartbeat. A new run ID reveals a restart, which may be reported as `Event::NodeStarted`
     /// or `Event::MasterRestarted`.
     pub(super) fn note_status(&mut self, link: u64, sender: NodeKey, status: Status) {
-        // The sender voted for this node's early replacement less than the node timeout ago.
+        // The sender voted for this node's early replacement less than the node timeout ago. This node may therefore
+        // become a candidate of last resort if its successor fails; see `is_last_resort`.
         if status.has(StatusFlags::REPLACED_EARLY) {
             self.candidacy.returned_in_time_at = Some(self.now.mono);
         }
@@ -160,7 +163,7 @@ impl Cluster {
         link.run = status.run;
         let is_new_process = status.run != node.process.status.run;
         if is_new_process && node.is_suspect() {
-            // The failure was a restart, so its flag may be cleared sooner.
+            // `is_refusing` records that the failure was an exit or a restart, so its flag may be cleared sooner.
             node.is_refusing = true;
         }
         if is_new_process && status.has(StatusFlags::SYNC_REPLICATION) {
@@ -206,12 +209,14 @@ impl Cluster {
         Status { flags, run: Some(self.run), master_run: None }
     }
 
-    /// Adds to a heartbeat's status what a replica needs to know about its master.
+    /// Adds the part of a heartbeat's status that depends on the receiver: whether it is in sync with this master,
+    /// whether this node has recently voted to replace it early, and whether its master has exited or is still linked.
     pub(super) fn add_receiver_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
-        // The receiver, a former master, may never hear from its successor, so the voters check on its behalf whether
-        // the successor has persisted its writes.
+        // `REPLACED_EARLY` lets a former master take over again if its successor fails, which must not discard writes
+        // that the successor has persisted. The former master may never hear from its successor, so the voters check
+        // that on its behalf.
         let is_last_resort = |EarlyVote { at, successor }| {
             self.now.mono.since(at) < self.settings.node_timeout_us()
                 && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())

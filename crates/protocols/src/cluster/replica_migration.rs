@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// Is this the replica that moves? All nodes choose the same one: that with the smallest ID among the replicas of
-    /// the masters that have the most.
+    /// the masters that have the most. Its master must keep at least one replica, and `cluster-migration-barrier` many.
     fn is_chosen_spare(&self, replica_counts: &BTreeMap<NodeKey, usize>) -> bool {
         let most = replica_counts.values().copied().max().unwrap_or(0);
         if most < 2 || most <= self.settings.migration_barrier {
@@ -67,8 +67,8 @@ impl Cluster {
         chosen.is_some_and(|(key, _)| key == MYSELF)
     }
 
-    /// Has another master of the same shard answered within the node timeout? It was then replaced early, and is
-    /// likely to return as a replica.
+    /// Has another master in the shard of `master` answered within the node timeout? Such a node was replaced by a
+    /// failover before its timeout, and is likely to return as a replica, so the shard needs no spare one.
     fn expects_former_master(&self, master: NodeKey) -> bool {
         let shard_id = self.nodes.get(master).map(|master| master.shard_id);
         let is_recent = |pong: Now| self.now.mono.since(pong.mono) < self.settings.node_timeout_us();

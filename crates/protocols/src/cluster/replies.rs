@@ -103,7 +103,7 @@ impl Cluster {
         self.links.memory()
     }
 
-    /// All links to known nodes, grouped by node, the outbound link first.
+    /// All open links with other known nodes, ordered by node ID, the outbound link first.
     pub fn link_infos(&self) -> Vec<LinkInfo> {
         let links = self.links.iter().filter(|(_, link)| link.is_open);
         let info = |(number, link): (u64, &super::links::Link)| {

@@ -36,7 +36,7 @@ pub(super) struct ShutdownFailover {
     asked: BTreeSet<NodeKey>,
     /// The replica that was asked last. None during the initial wait of `JOINT_STOP_US`.
     pub(super) last: Option<NodeKey>,
-    /// The deadline for the last replica asked to start its failover.
+    /// The end of the initial wait, and later the deadline for the last replica asked to start its failover.
     until: MonoTime,
     began: MonoTime,
     /// Does the successor keep its role when this node returns?
@@ -44,8 +44,9 @@ pub(super) struct ShutdownFailover {
 }
 
 impl Cluster {
-    /// Asks this master's best replica to take over, since this node is shutting down. Returns false if no replica can
-    /// take over.
+    /// Begins a failover to this master's best replica, since this node is shutting down. `shutdown_failover_step` asks
+    /// the replica after the initial wait. Returns `is_handing_over`; no failover begins without slots, a reachable
+    /// majority and an eligible replica.
     pub fn hand_over(&mut self, now: Now) -> bool {
         self.hand_over_keeping(now, Durability::None)
     }
@@ -61,7 +62,8 @@ impl Cluster {
             let began = now.mono;
             let until = now.mono.plus_us(JOINT_STOP_US);
             self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: None, until, began, is_final: false });
-            // An open link does not show that its node still runs.
+            // An open link does not show that its node still runs, so no replica is asked until a majority of the
+            // voters (the masters with slots) has answered.
             let voters: Vec<NodeKey> =
                 self.nodes.iter().filter(|(_, node)| node.is_voter()).map(|(key, _)| key).collect();
             for key in voters {
@@ -79,14 +81,15 @@ impl Cluster {
         }
     }
 
-    /// Is a replica about to take over from this node?
+    /// Should the shutdown wait, because a replica may still take over or an arbitration can still be settled?
     pub fn is_handing_over(&self) -> bool {
         // A master that exits with an open dispute would have to settle it at its next start, which takes longer.
         let is_settling = self.arbitration.is_some() && !self.is_arbitration_overdue() && self.has_linked_majority();
         self.manual.shutdown_failover.is_some() || is_settling
     }
 
-    /// Cancels the graceful failover because the shutdown was aborted.
+    /// Cancels the graceful failover because the shutdown was aborted. Writes resume, unless an arbitration must first
+    /// decide whether the replica has won.
     pub fn keep_slots(&mut self, now: Now) {
         self.now = now;
         if self.manual.shutdown_failover.take().is_some() {
@@ -111,10 +114,12 @@ impl Cluster {
             return;
         }
         if !has_answers || self.is_current_wait_running(&failover) {
+            // `until` may have passed while the wait continues. In that case, poll.
             self.wake_at(failover.until.max(self.now.mono.plus_us(POLL_US)));
             self.manual.shutdown_failover = Some(failover);
             return;
         }
+        // Abort any pause for the replica that was asked last. This can start an arbitration.
         self.abort_pause();
         if self.arbitration.is_some() {
             // The next replica is asked once it is certain that the last one has not taken over.
@@ -132,6 +137,7 @@ impl Cluster {
         if has_disconnected {
             return false;
         }
+        // Once the replica has started its failover, this master is paused and the timeout in `manual` applies instead.
         self.manual.is_master_paused() || self.now.mono < failover.until
     }
 
@@ -139,7 +145,8 @@ impl Cluster {
     fn ask_successor(&mut self, mut failover: ShutdownFailover) -> bool {
         let Some((key, node)) = self.best_successor(&failover.asked) else { return false };
         log::notice(&format!("Requesting a graceful failover to replica {}.", node.shown_with_address()));
-        // `KEEP` tells the successor not to return the role when this node is back.
+        // `KEEP` asks the successor not to return the role when this node is back. That includes the former master that
+        // this node replaced (the failback target), which was due to get the role back anyway.
         if failover.is_final || self.is_failback_target(key) {
             self.send_signal(key, KEEP);
         }

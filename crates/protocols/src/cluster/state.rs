@@ -60,12 +60,13 @@ impl Cluster {
         self.state.minority_at.is_some_and(|at| now.since(at) < self.rejoin_us())
     }
 
-    /// Records a node's answer to the ping that was sent at `asked`.
+    /// Records whether a node's answer to the ping sent at `asked` confirms this master's slots, for `confirm_rejoin`.
     pub(super) fn note_rejoin_answer(&mut self, key: NodeKey, asked: MonoTime, header: &Header) {
         let is_confirmed = header.status.has(StatusFlags::CONFIRMED);
         let is_from_partition = self.state.minority_at.is_some_and(|at| at >= asked);
-        // An answer to a ping from the partition does not count, so the node is asked again at once. A node that has
-        // refused to confirm is asked again only by cron.
+        // The state update runs `confirm_rejoin`. It counts a confirmation, or asks the node again at once if the ping
+        // dates from the partition and so does not count. A node that has refused to confirm is asked again only by
+        // cron.
         if self.is_rejoining() && (is_confirmed || is_from_partition) {
             self.needs_state_update = true;
         }
@@ -74,8 +75,9 @@ impl Cluster {
         }
     }
 
-    /// Ends the wait after a partition if a majority has since confirmed this master's slots, or else asks for that.
-    /// As after a restart, such a majority excludes an election. Redis and Valkey confirm nothing.
+    /// Ends the wait after a partition if a majority has since confirmed this master's slots, or else pings the voters
+    /// that have not. A voter confirms nothing while its vote could elect a replica of this master, so such a majority
+    /// rules out a successor. Redis and Valkey confirm nothing.
     fn confirm_rejoin(&mut self) {
         let Some(minority_at) = self.state.minority_at else { return };
         let is_confirmation = |ping: AnsweredPing| ping.is_confirmed && ping.sent_at >= minority_at;
@@ -90,6 +92,7 @@ impl Cluster {
             }
         }
         if confirmation_count >= self.nodes.quorum() {
+            // The count includes this node, so its own vote must not be able to elect one of its replicas either.
             let has_voted_for_replica = self.poll_open_vote(MYSELF);
             if !has_voted_for_replica {
                 self.state.minority_at = None;
@@ -113,6 +116,7 @@ impl Cluster {
         if !has_majority {
             self.state.minority_at = Some(now);
         } else if self.is_rejoining() && self.confirmation.is_none() {
+            // This runs only after any `confirmation`, as after a restart, has finished its own poll of the voters.
             self.confirm_rejoin();
         }
         // This master may have been replaced: its slots are unconfirmed, or a graceful failover is undecided.
@@ -121,6 +125,7 @@ impl Cluster {
         if is_ok == self.state.is_ok {
             return;
         }
+        // A rejoining master stays in the state `fail`.
         if is_ok && is_master && self.was_recently_in_minority(now) {
             return;
         }

@@ -61,8 +61,8 @@ impl Cluster {
         }
     }
 
-    /// Sends the nodes in `to` the claim of the owner of `slot`. Does nothing if the slot is unassigned or this node
-    /// owns it.
+    /// Sends the nodes in `to`, except the owner itself, an UPDATE with the epoch and all claimed slots of the owner of
+    /// `slot`. Does nothing if the slot is unassigned or this node owns it.
     pub fn send_owner_of(&mut self, now: Now, to: &[NodeId], slot: Slot) {
         self.now = now;
         let Some(owner) = self.nodes.owner(slot).filter(|owner| *owner != MYSELF) else { return };
