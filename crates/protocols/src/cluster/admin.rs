@@ -1,4 +1,8 @@
 //! Changes made by CLUSTER's subcommands. Each function checks everything first; an error changes nothing.
+//!
+//! A *claim* is a master's slots with its configuration epoch. `mark_changed` and `save_later` schedule a write of
+//! nodes.conf, with an fsync for `SaveNeed::Synced`. `finish_call` queues that write, recomputes the cluster state, and
+//! reports role changes and lost slots to the server.
 
 use super::Cluster;
 use super::SaveNeed;
@@ -39,7 +43,8 @@ impl Cluster {
         key.ok_or_else(|| CommandError::err(format!("Unknown node {}", String::from_utf8_lossy(id))))
     }
 
-    /// CLUSTER MEET.
+    /// CLUSTER MEET: starts a handshake. `port` is the node's TLS port under `tls-cluster`, and otherwise its plain
+    /// port.
     pub fn meet(&mut self, now: Now, ip: String, port: u16, bus_port: u16) {
         self.now = now;
         let (plain, tls) = if self.settings.tls_cluster { (0, port) } else { (port, 0) };
@@ -71,7 +76,7 @@ impl Cluster {
         }
         self.remove_node(key);
         self.save_later(SaveNeed::Synced);
-        // Notify the other nodes immediately.
+        // Heartbeats list the banned nodes, so these pongs make the other nodes forget the node too.
         let nodes = self.linked_nodes();
         self.send_pongs(&nodes);
         self.finish_call();
@@ -207,7 +212,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER FLUSHSLOTS: unassigns all slots of this node.
+    /// CLUSTER FLUSHSLOTS: unassigns all slots of this node. The caller has checked that it stores no keys.
     pub fn flush_slots(&mut self, now: Now) {
         self.now = now;
         self.migrating.clear();
@@ -290,9 +295,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Completes a slot's migration by assigning it to `to`.
+    /// CLUSTER SETSLOT NODE: assigns the slot to `to`, whether or not it was being migrated. A master that loses its
+    /// last slot may become a replica of `to`. A master that completes an import announces its new claim.
     fn complete_slot_migration(&mut self, slot: Slot, to: NodeKey, has_keys: bool) {
         let was_mine = self.nodes.owner(slot) == Some(MYSELF);
+        // If the owner assigns a migrating slot to itself, the slot stays migrating unless it is empty.
         if !has_keys {
             self.migrating.remove(&slot);
         }
@@ -349,7 +356,8 @@ impl Cluster {
         (has_bumped, self.nodes.myself().config_epoch)
     }
 
-    /// Takes a new configuration epoch without votes, unless this node already has the highest. Returns whether it did.
+    /// Takes a new configuration epoch without votes, unless this node's is nonzero and no known epoch is higher.
+    /// Returns whether it took one. The new epoch is saved, but not announced.
     pub(super) fn ensure_highest_epoch(&mut self) -> bool {
         let highest = self.nodes.iter().map(|(_, node)| node.config_epoch).max().unwrap_or(0);
         let own = self.nodes.myself().config_epoch;
@@ -376,6 +384,7 @@ impl Cluster {
             self.finish_call();
             return Ok(());
         }
+        // An overdue arbitration has outlasted its pause of writes, so this master serves no keys.
         if self.is_arbitration_overdue() {
             return Err(CommandError::err(
                 "The last failover is undecided until a majority of masters answers. CLUSTER FAILOVER TAKEOVER decides it",
@@ -400,6 +409,7 @@ impl Cluster {
         if how == Failover::Agreed && is_away {
             return Err(CommandError::err("Master is down or failed, please use CLUSTER FAILOVER FORCE"));
         }
+        // This time is set during an earlier graceful failover that the master can still revoke.
         if self.manual.master_gives_up_at().is_some() {
             // The votes of an election that the master can revoke must not count for one that it cannot.
             self.election = super::election::Election::default();
@@ -412,6 +422,7 @@ impl Cluster {
                 log::warning("Taking over the master (user request).");
                 // Skip any epochs that the master may have taken without this node's knowledge.
                 self.current_epoch += super::election::EPOCHS_AHEAD;
+                // A master needs recent contact with a majority, but as a replica this node has skipped pings.
                 self.trust_gossip_for_skipped_pings();
                 self.take_over(self.current_epoch);
                 self.finish_call();

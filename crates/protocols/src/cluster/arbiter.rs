@@ -61,7 +61,7 @@ impl Cluster {
             self.handle_arbiter_answer(sender, message);
             return;
         }
-        // A shard's vote stays with its former master until its own dispute is settled.
+        // If this node has won a graceful failover that is still disputed, its former master has the shard's vote.
         let is_arbiter = self.nodes.myself().is_voter() && !self.is_unsettled_winner();
         if !is_arbiter || !header.is_from_master() {
             return;
@@ -86,11 +86,12 @@ impl Cluster {
             self.send_after_save(master, self.header(), vote.emit());
             return;
         }
-        // The winner of an automatic or forced election accepts writes at once, so it must not be outbid. The master
-        // repeats its request until that election's result is known.
+        // This node may have voted in an automatic or forced election in the master's shard. Such a winner accepts
+        // writes at once, so it must not be outbid. The master repeats its request until the result is known.
         if self.has_irrevocable_vote_in(node.shard_id) {
             return;
         }
+        // The request's header has already raised `current_epoch` to at least `epoch`.
         let is_epoch_free = epoch == self.current_epoch && self.last_vote_epoch < epoch;
         if !is_epoch_free {
             self.send_to(master, Message { kind: MessageKind::Outdated, epoch }.emit());

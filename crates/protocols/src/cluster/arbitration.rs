@@ -15,6 +15,8 @@
 //! The two phases are those of Paxos, with epochs as ballots; `arbiter` has the voter's rules. A voter gives no vote
 //! against a newer claim that it has stored, and confirms no claim after a vote in a later epoch. The quorums of the
 //! two rivals intersect, so a settled claim is always the one with the highest epoch.
+//!
+//! The *voters* are the masters with slots. A *claim* is a master's slots with its configuration epoch.
 
 use std::collections::BTreeSet;
 
@@ -76,7 +78,7 @@ pub(super) struct Arbitration {
 }
 
 impl Arbitration {
-    /// An arbitration during which requests fail, as after a restart.
+    /// A pending arbitration without a pause of writes, so client requests fail with CLUSTERDOWN, as after a restart.
     fn new(dispute: Dispute) -> Arbitration {
         Arbitration {
             dispute,
@@ -114,7 +116,8 @@ impl Cluster {
         self.arbitration.is_some()
     }
 
-    /// The dispute that this node would have to settle after a restart.
+    /// The dispute that this node would have to settle after a restart. A master has one even before its arbitration,
+    /// once it has sent its final offset in a failover that it can revoke.
     pub(super) fn open_dispute(&self) -> Option<Dispute> {
         match &self.arbitration {
             Some(arbitration) => Some(arbitration.dispute),
@@ -132,7 +135,7 @@ impl Cluster {
         self.arbitration.as_ref().is_some_and(|arbitration| arbitration.paused_until.is_none())
     }
 
-    /// Continues the dispute that nodes.conf records.
+    /// Continues the dispute that nodes.conf records, unless this node is the former master and the only voter.
     pub(super) fn restore_dispute(&mut self, dispute: Dispute) {
         // A master may have followed the winner just before its crash. Without other voters, nothing would keep it
         // from displacing that winner.
@@ -158,7 +161,8 @@ impl Cluster {
         self.wake_at(self.now.mono);
     }
 
-    /// Advances the arbitration, if there is one.
+    /// Advances the arbitration, if there is one. It ends undecided, and writes resume, if this node has no slots left,
+    /// the rival is forgotten, or a participant does not support arbitration.
     pub(super) fn arbitration_step(&mut self) {
         let Some(arbitration) = &self.arbitration else { return };
         if !self.nodes.myself().is_voter() || !self.can_arbitrate_with(arbitration.dispute.rival) {
@@ -166,7 +170,8 @@ impl Cluster {
             return;
         }
         self.expire_arbitration_pause();
-        // A restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
+        // `confirmation` is the separate check of a master's slots after a restart or the loss of its links. A
+        // restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
         if self.confirmation.is_some() {
             return;
         }
@@ -182,7 +187,7 @@ impl Cluster {
         self.send_due_requests();
     }
 
-    /// Lets requests fail instead of wait, once the pause is over.
+    /// Makes client requests fail with CLUSTERDOWN instead of wait, once the pause is over.
     fn expire_arbitration_pause(&mut self) {
         let Some(arbitration) = &mut self.arbitration else { return };
         let Some(until) = arbitration.paused_until else { return };
@@ -322,7 +327,8 @@ impl Cluster {
         let Some(Arbitration { dispute, .. }) = self.arbitration else { return };
         let is_from_former_master = dispute.party == Party::Winner && dispute.rival == sender;
         let myself = self.nodes.myself();
-        // The epoch excludes a delayed header from an earlier time at which the sender replicated this node.
+        // A replica's header carries its master's configuration epoch. Comparing it excludes a delayed header from an
+        // earlier time at which the sender replicated this node.
         let follows_claim = header.master == Some(myself.id) && header.config_epoch == myself.config_epoch;
         if is_from_former_master && follows_claim {
             self.end_arbitration();
@@ -338,7 +344,7 @@ impl Cluster {
         self.end_arbitration();
     }
 
-    /// Ends the arbitration, whatever its outcome.
+    /// Ends the arbitration, whatever its outcome: lifts the pause of writes and removes the dispute from nodes.conf.
     pub(super) fn end_arbitration(&mut self) {
         if self.arbitration.take().is_some() {
             self.emit_event(Event::ResumeWrites);

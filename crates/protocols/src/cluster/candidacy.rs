@@ -99,9 +99,11 @@ impl Cluster {
         if self.manual.can_start() {
             return satisfies_in_sync_set.then_some(Reason::Manual);
         }
+        // A draining replica is still applying what it received before its link closed, so its offset is not final.
         if !self.allows_automatic_failover() || self.readiness.is_draining_stream {
             return None;
         }
+        // The master has asked for this replica's election in its reply to PSYNC, and still waits for it.
         if self.readiness.has_master_yielded && announces(master, StatusFlags::YIELDING) {
             return Some(Reason::Yielded);
         }
@@ -161,13 +163,16 @@ impl Cluster {
     /// Whether this replica has restarted too, or its master announced its shutdown. In that case, older data on the
     /// master may be a deliberately restored backup.
     pub fn follows_planned_stop(&self) -> bool {
+        // `process.was_shut_down` describes the master's previous process. So do the flags, until a heartbeat shows
+        // that the new process has loaded its files.
         let was_shut_down = |master: &Node| {
             master.process.was_shut_down || master.process.inbound_flags.has(StatusFlags::SHUTTING_DOWN)
         };
         self.candidacy.origin == Origin::Files || self.master_node().is_some_and(was_shut_down)
     }
 
-    /// The condition, if any, that forbids every automatic election.
+    /// The condition, if any, that makes this replica's data unfit for an automatic election. It does not apply to
+    /// `Reason::Yielded`. Unknown membership in the in-sync set is not reported here; the caller checks it.
     fn obstacle(&self) -> Option<&'static str> {
         if self.has_in_sync_set() {
             // A member of the in-sync set has every acknowledged write, however long its link has been down.
@@ -187,6 +192,7 @@ impl Cluster {
                  accepts the loss of the writes since then.",
             );
         }
+        // A former master that has restarted since its demotion has the origin `Files`.
         let may_be_former_master = matches!(self.candidacy.origin, Origin::Files | Origin::Demoted);
         if may_be_former_master && self.is_last_resort() {
             return None;
@@ -244,7 +250,7 @@ impl Cluster {
     /// Whether this former master may replace a failed successor that it has never synced with. This is allowed
     /// because, without the early failover, it would still be the master with its current data. It first waits one
     /// validity period for the successor to return, and waits indefinitely if the successor has persisted its
-    /// acknowledged writes.
+    /// acknowledged writes. The successor must have failed within one validity period of this node's return.
     fn is_last_resort(&self) -> bool {
         let Some(returned_at) = self.candidacy.returned_in_time_at else { return false };
         let Some(successor) = self.master_node() else { return false };
@@ -261,7 +267,8 @@ impl Cluster {
     /// The condition, if any, that forbids an election before the node timeout. Until that timeout, the master could
     /// still return with more data.
     fn obstacle_before_timeout(&self, master: &Node) -> Option<&'static str> {
-        // The stream is complete if it ended with a clean EOF, and everything received has been applied.
+        // The stream is complete if it ended with a clean EOF, and everything received has been applied. `IN_SYNC` is
+        // the master's last report that this replica kept up. With an in-sync set, membership replaces this proof.
         let has_all = self.readiness.has_complete_stream && master.process.inbound_flags.has(StatusFlags::IN_SYNC);
         if !has_all && !self.has_in_sync_set() {
             return Some(

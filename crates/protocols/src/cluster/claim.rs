@@ -1,4 +1,6 @@
 //! Ownership changes for atomic slot migration, which does not use the open slots of CLUSTER SETSLOT.
+//!
+//! A *claim* is a master's slots with its configuration epoch. The *voters* are the masters with slots.
 
 use super::node::{MYSELF, Node, NodeKey};
 use super::slots::SlotSet;
@@ -14,6 +16,8 @@ impl Cluster {
     /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
     /// already serves.
     pub(super) fn has_majority_contact(&self, now: Now) -> bool {
+        // The contact timeout is the node timeout, but at least 500 ms. By default, voters are pinged after half of the
+        // node timeout, so this limit lies between the next ping and the earliest failover.
         let pong_age_us_max = self.settings.contact_timeout_us() / 4 * 3;
         let answered = |key: NodeKey, node: &Node| {
             key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < pong_age_us_max)
@@ -43,7 +47,8 @@ impl Cluster {
         self.finish_call();
     }
 
-    /// Raises this master's configuration epoch above every epoch that it knows of, unless it is already the highest.
+    /// Announces this master's slots with a new configuration epoch, so that they win against a claim made in the
+    /// meantime. Does nothing if this node has no slots, or already has the highest epoch.
     pub fn renew_claim(&mut self, now: Now) {
         self.now = now;
         if self.nodes.myself().is_voter() && self.ensure_highest_epoch() {
@@ -53,6 +58,7 @@ impl Cluster {
     }
 
     /// Asks all nodes whether they know a newer claim to this master's slots. A node that does replies with an UPDATE.
+    /// An ordinary ping is the question, because its header carries this master's claim.
     pub fn ask_about_slots(&mut self, now: Now) {
         self.now = now;
         for key in self.linked_nodes() {
@@ -64,7 +70,8 @@ impl Cluster {
     /// Reclaims slots that this master granted to another master, which has been silent since. The other master may
     /// have claimed them and crashed before announcing that, so this node takes an epoch that wins against such a
     /// claim. Returns false, and changes nothing, unless a majority of the voters has answered a ping since `asked`,
-    /// because other nodes may already serve the slots.
+    /// because other nodes may already serve the slots. `asked` is the time of `ask_about_slots`. Only the epoch
+    /// changes, since this node still lists the slots as its own.
     pub fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.now = now;
         if !self.has_majority_answered(asked) {

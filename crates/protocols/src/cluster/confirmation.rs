@@ -15,6 +15,8 @@
 //! ```
 //!
 //! A serving master returns to asking if a replica and a majority of the voters close their links.
+//!
+//! The *voters* are the masters with slots. A vote or promotion is *early* if it precedes the node timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +78,7 @@ impl Cluster {
     }
 
     /// Asks for the election of a replica that has more data. Returns false if this master has already served since it
-    /// started, or an earlier attempt timed out.
+    /// started, or an earlier attempt timed out. `replica` is only a name for the log.
     pub fn yield_to(&mut self, now: Now, replica: &str) -> bool {
         self.now = now;
         if let Some(waiting) = &mut self.confirmation
@@ -88,6 +90,7 @@ impl Cluster {
             ));
             waiting.yield_until = Some(now.mono.plus_us(YIELD_US));
             waiting.confirmed_by.clear();
+            // This broadcasts the status flag `YIELDING`, which permits the election.
             self.finish_call();
         }
         self.is_yielding()
@@ -120,7 +123,7 @@ impl Cluster {
         }
     }
 
-    /// Pings the nodes that have not confirmed.
+    /// While this master is unconfirmed, pings the nodes that have not confirmed, and extends a yield if necessary.
     pub(super) fn confirmation_cron(&mut self) {
         if self.readiness.is_loading_files {
             return;
@@ -142,15 +145,18 @@ impl Cluster {
 
     /// Decides whether to confirm the slots that the sender of a ping claims, and records a confirmation's time.
     pub(super) fn confirms(&mut self, sender: NodeKey, header: &Header) -> bool {
+        // A master asks for confirmation by setting this flag.
         if !header.status.has(StatusFlags::UNCONFIRMED) {
             return false;
         }
         // An open vote is one that this node gave to a replica of the sender, in an election with no known result.
+        // Polling it may ping that replica for the result.
         let may_be_replaced = self.poll_open_vote(sender) || self.newer_owner(header).is_some();
         let Some(node) = self.nodes.get_mut(sender) else { return false };
         if may_be_replaced || node.is_suspect() {
             return false;
         }
+        // For half a node timeout, a voter now ignores FAIL messages about the sender, which may predate its return.
         node.confirmed_at = Some(self.now.mono);
         true
     }
@@ -178,6 +184,7 @@ impl Cluster {
         if !self.wants_confirmation() {
             return;
         }
+        // This master must not serve while a replica could still win with its vote. Polling may ping that replica.
         let has_voted_for_replica = self.poll_open_vote(MYSELF);
         if has_voted_for_replica {
             return;
@@ -240,6 +247,7 @@ impl Cluster {
     /// failed over, and would wait for that master too.
     fn former_master_wait_us(&self) -> u64 {
         let Some(waiting) = &self.confirmation else { return 0 };
+        // `former_master` is set only if this node crashed while its RDB file was still the one saved as a replica.
         let Some(former_master) = self.readiness.former_master.and_then(|id| self.nodes.find(&id)) else { return 0 };
         if waiting.compared.contains(&former_master) {
             return 0;

@@ -112,7 +112,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the other nodes whether they have seen the master exit, until the node timeout makes that irrelevant.
+    /// Asks the other nodes whether they have seen the master exit, until the node timeout makes that irrelevant. An
+    /// ordinary ping suffices: a Russet node's heartbeat to a replica reports whether that replica's master has exited.
     pub(super) fn election_cron(&mut self) {
         if self.election.reason != Some(Reason::Exited) {
             return;
@@ -199,7 +200,8 @@ impl Cluster {
         earlier.count() as u64 * STAGGER_US
     }
 
-    /// The other replicas of this replica's master that might take over.
+    /// The other replicas of this replica's master that might take over. In an early election, only those count that
+    /// announce an early election of their own.
     fn siblings(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
         let master = self.nodes.myself().master;
         let replicas = self.nodes.iter().filter(move |(_, node)| node.is_replica() && node.master == master);
@@ -264,7 +266,7 @@ impl Cluster {
         if self.election.reason == Some(Reason::Manual) { self.manual.master_gives_up_at() } else { None }
     }
 
-    /// Handles a master's vote.
+    /// Counts a master's vote, and promotes this replica once a majority has voted.
     pub(super) fn handle_auth_ack(&mut self, sender: NodeKey, header: &Header) {
         // The election may have expired or lost its reason since the last step.
         self.manual_step();
@@ -304,6 +306,7 @@ impl Cluster {
     fn departure(&self) -> Option<Departure> {
         let is_shutdown = self.is_master_shutting_down();
         match self.election.reason? {
+            // `is_requested` means that the master, and not an operator, asked for the failover.
             Reason::Manual if is_shutdown && self.manual.is_requested() => Some(Departure::Shutdown),
             Reason::Exited if is_shutdown => Some(Departure::Shutdown),
             Reason::Exited | Reason::Yielded | Reason::Excluded => Some(Departure::Crash),
@@ -315,7 +318,8 @@ impl Cluster {
         self.master_node().is_some_and(|master| master.process.status.has(StatusFlags::SHUTTING_DOWN))
     }
 
-    /// Becomes the master of all slots of this replica's master.
+    /// Becomes the master of its master's slots, and announces that claim with `config_epoch`. After a revocable
+    /// failover, writes stay paused until the former master concedes or the arbitration confirms the claim.
     pub(super) fn take_over(&mut self, config_epoch: u64) {
         let Some(master) = self.nodes.myself().master else { return };
         assert!(self.nodes.myself().is_replica(), "only a replica is promoted");
@@ -330,6 +334,7 @@ impl Cluster {
         for slot in self.assigned_slots() {
             slots.insert(slot);
         }
+        // `become_master` clears the assignments and the state of the manual failover, so these are read first.
         let assignments = std::mem::take(&mut self.pending_assignments);
         let is_graceful = self.manual.has_caught_up(self.local.repl_offset);
         let revocation_time = self.revocation_time();
@@ -337,6 +342,7 @@ impl Cluster {
         if let Some(pause_end) = revocation_time {
             self.begin_arbitration(Dispute { party: Party::Winner, rival: master }, pause_end);
         }
+        // `predecessor` records that this node has the former master's complete replication stream.
         if is_graceful {
             self.manual.predecessor = self.nodes.get(master).map(|master| master.id);
         }
@@ -364,7 +370,8 @@ impl Cluster {
         self.mark_changed(SaveNeed::Synced);
     }
 
-    /// Becomes a replica of this master, or switches to it from another master.
+    /// Becomes a replica of this master, or switches to it from another master. A master loses its slots. The server
+    /// starts to replicate when `finish_call` reports the new role.
     pub(super) fn replicate_node(&mut self, master: NodeKey) {
         let Some(shard_id) = self.nodes.get(master).map(|master| master.shard_id) else { return };
         let was_master = self.nodes.myself().is_master();
@@ -374,6 +381,7 @@ impl Cluster {
             // A winner whose claim was never settled has accepted no write, so its data are still those of a replica.
             let has_replica_data = self.is_unsettled_winner() && self.candidacy.has_synced();
             if !has_replica_data {
+                // Until it has synced, this node advertises offset 0 and is normally not a candidate.
                 self.candidacy.demote();
             }
         }

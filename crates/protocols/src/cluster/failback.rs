@@ -129,8 +129,8 @@ impl Cluster {
         Some(QuietPeriod { epoch, run, ends_at: self.now.mono.plus_us(duration_us) })
     }
 
-    /// After the quiet period, asks the former master to take over, or abandons a failback that would worsen the
-    /// spread.
+    /// After the quiet period, asks the former master to take over as soon as it is in sync. A failback that would
+    /// spread the masters less evenly over hosts or zones is postponed, and abandoned after `SPREAD_WAIT_US`.
     fn try_failback(&mut self, target: NodeKey, period: QuietPeriod) {
         let Some(node) = self.nodes.get(target) else { return };
         let shown = node.shown_with_address();
@@ -188,6 +188,7 @@ impl Cluster {
         if self.nodes.myself().master == Some(sender) {
             self.failback.keep = Some(MasterEvent { master: sender, at: self.now.mono });
             if self.failback.is_disabled {
+                // The sender may be this node's stand-in. The reply cancels its failback.
                 self.send_signal(sender, KEEP);
             }
         }
@@ -227,6 +228,7 @@ impl Cluster {
         }
         let master_count =
             |domain| self.nodes.iter().filter(|(_, node)| node.is_voter() && domain_of(node) == domain).count();
+        // The counts are those before the move. If they are equal, `to` would then have two masters more than `from`.
         master_count(to) >= master_count(from)
     }
 }

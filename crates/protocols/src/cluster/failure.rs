@@ -10,6 +10,8 @@
 //! A node without slots is marked `fail?` as soon as its process is gone, so that clients stop using it. A master with
 //! slots is not marked early, because `fail` would take the cluster down even if no election can succeed. Its replica
 //! is elected without the flag (`candidacy`).
+//!
+//! The *voters* are the masters with slots. A node is *suspect* if it is marked `fail?` (`PFAIL`) or `fail`.
 
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Kind};
@@ -24,9 +26,10 @@ const COLLECTORS: usize = 3;
 const REFUSED_UNDO_US: u64 = 5_000_000;
 
 impl Cluster {
-    /// Detects unresponsive nodes.
+    /// Marks unresponsive nodes as `fail?` or `fail`, and reopens links that have been silent for half the timeout.
     pub(super) fn failure_cron(&mut self) {
         let now = self.now.mono;
+        // This is the node timeout, but at least 500 ms.
         let timeout_us = self.settings.contact_timeout_us();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
@@ -62,12 +65,14 @@ impl Cluster {
             let mut masters: Vec<(NodeId, NodeKey)> = voters.map(|(key, node)| (node.id, key)).collect();
             masters.sort_unstable();
             for (_, key) in masters.into_iter().take(COLLECTORS) {
+                // The gossip in a heartbeat includes every `fail?` node, so the pong is the failure report.
                 self.send_heartbeat(key, Kind::Pong);
             }
         }
     }
 
-    /// Marks a node without slots as `fail?` if its process is gone.
+    /// Records and logs the exit of a node whose process is gone. A node without slots is also marked `fail?`, or
+    /// `fail` if a majority agrees.
     pub(super) fn suspect_if_exited(&mut self, key: NodeKey) {
         let is_process_gone = self.nodes.get(key).is_some_and(|node| self.is_process_gone(node));
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -175,7 +180,8 @@ impl Cluster {
         self.mark_changed(SaveNeed::Lazy);
     }
 
-    /// Clears a node's failure state, where allowed, after it has answered.
+    /// Clears a node's failure flags after it has answered. A master with slots keeps `fail` for two node timeouts, or
+    /// for at most `REFUSED_UNDO_US` if it has restarted.
     pub(super) fn clear_failure(&mut self, key: NodeKey) {
         let now = self.now.mono;
         let timeout_us = self.settings.node_timeout_us().saturating_mul(2);
@@ -184,6 +190,7 @@ impl Cluster {
             node.is_refusing = false;
             return;
         }
+        // `is_refusing` records that the node's process has exited, so this answer comes from a new process.
         let has_restarted = node.is_refusing;
         let undo_us = if has_restarted { timeout_us.min(REFUSED_UNDO_US) } else { timeout_us };
         if node.flags.has(NodeFlags::FAIL) {

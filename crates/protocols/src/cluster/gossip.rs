@@ -69,7 +69,7 @@ impl Cluster {
         Address { ip, port, tls_port, bus_port }
     }
 
-    /// Sends the pings that are due, and drops handshakes that have timed out.
+    /// Sends the pings that are due, and drops expired bans and handshakes.
     pub(super) fn heartbeat_cron(&mut self) {
         let now = self.now.mono;
         self.banned.retain(|_, until| *until > now);
@@ -78,6 +78,7 @@ impl Cluster {
             0 => self.settings.node_timeout_us() / 2,
             ms => ms.saturating_mul(1000),
         };
+        // During a manual failover, a paused master pings its candidate at every cron run: the header has its offset.
         let paused_for = self.manual.paused_for();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
@@ -104,6 +105,7 @@ impl Cluster {
         let myself = self.nodes.myself();
         let is_watched = (myself.is_master() && node.is_voter()) || myself.shard_id == node.shard_id;
         let is_in_doubt = node.is_suspect() || !node.failure_reports.is_empty();
+        // `answered_others` is when the node last answered another node, according to gossip.
         let is_heard = self.now.mono.since(node.data_received.max(node.answered_others)) <= interval_us;
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
     }
@@ -138,8 +140,9 @@ impl Cluster {
         }
     }
 
-    /// Sends a ping or an unsolicited pong on the link to a node. After CLUSTER MEET, pings are sent as MEET until the
-    /// peer answers: the first MEET may be lost, and a ping from an unknown node is ignored.
+    /// Sends a ping or an unsolicited pong, if the outbound link to the node is open. After CLUSTER MEET, pings are
+    /// sent as MEET until the peer answers: the first MEET may be lost, and a ping does not make the peer add this
+    /// node.
     pub(super) fn send_heartbeat(&mut self, key: NodeKey, kind: Kind) {
         let Some(link) = self.open_link_to(key) else { return };
         let is_meeting = self.nodes.get(key).is_some_and(|node| node.flags.has(NodeFlags::MEET));
@@ -160,7 +163,7 @@ impl Cluster {
         }
     }
 
-    /// Broadcasts this node's new claim, once it is saved.
+    /// Broadcasts this node's new claim, the slots and configuration epoch in its header, once nodes.conf is saved.
     pub(super) fn announce_claim(&mut self) {
         for key in self.linked_nodes() {
             let header = self.header();
@@ -233,7 +236,7 @@ impl Cluster {
         extensions
     }
 
-    /// The gossip for a receiver: some random nodes, and all nodes that are unresponsive or have changed address.
+    /// The gossip for a receiver: some random nodes, and all nodes that are `fail?` or have recently changed address.
     fn gossip_for(&mut self, to: Option<NodeKey>) -> Vec<GossipEntry> {
         let mut selected: Vec<NodeKey> = Vec::new();
         let mut others: Vec<NodeKey> = Vec::new();
@@ -297,6 +300,7 @@ impl Cluster {
         let sender = self.known_peer(&header.sender);
         if let Some(sender) = sender {
             let is_inbound = self.links.get(link).is_some_and(|link| link.is_inbound);
+            // Reject a second process with a running node's ID, such as one started from a copy of its directory.
             if is_inbound && self.detect_duplicate_process(sender, &header) {
                 self.close_link(link);
                 return;
@@ -399,10 +403,12 @@ impl Cluster {
         if kind == Kind::Ping && dialed_node.is_none() {
             self.accept_announced_address(sender, self.sender_address(header, &peer_ip));
         }
+        // A node's two links are not ordered, so a header that it sent as a replica can arrive after its promotion.
         if !self.predates_promotion(sender, header) {
             self.update_role(sender, header);
             self.update_claim(sender, header);
         }
+        // If this node has voted for the sender, the header may show that the election is over.
         self.note_election_result(sender, header);
         self.resolve_epoch_collision(sender, header);
         if gossip.iter().all(|entry| entry.id.is_valid()) {
@@ -433,7 +439,8 @@ impl Cluster {
     }
 
     /// Checks that the sender of `header`, which answered on the outbound link to `target`, is the expected node.
-    /// Returns the node's key, or `None` if another node answered.
+    /// Returns the node's key, or `None` if another node answered. A handshake is completed if a new node has answered,
+    /// and dropped otherwise. Addresses that prove outdated are corrected.
     fn check_identity(
         &mut self,
         link: u64,
@@ -460,6 +467,7 @@ impl Cluster {
             return None;
         }
         if node.id == header.sender {
+            // The link was opened by hostname and already leads to the new IP address, so it need not be reopened.
             if is_by_name && node.address.ip != peer_ip {
                 let address = Address { ip: peer_ip, ..node.address.clone() };
                 self.note_address(target, address);
@@ -508,6 +516,7 @@ impl Cluster {
     fn handle_pong(&mut self, key: NodeKey, header: &Header) {
         let now = self.now;
         if let Some(ping) = self.nodes.get_mut(key).and_then(|node| node.ping_sent.take()) {
+            // After a partition, this master counts the answers that confirm that it still owns its slots.
             self.note_rejoin_answer(key, ping.mono, header);
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -515,6 +524,7 @@ impl Cluster {
         // Reset the counts of refused and of failed connection attempts.
         node.refusals = 0;
         node.misses = 0;
+        // The node has answered at its new address, so every heartbeat gossips about it for `MOVED_US`.
         if node.has_moved {
             node.has_moved = false;
             node.moved_at = Some(now.mono);
@@ -523,7 +533,8 @@ impl Cluster {
     }
 
     /// Learns this node's IP address from the local end of an inbound connection. The address may have changed since
-    /// nodes.conf was written.
+    /// nodes.conf was written. A known address is replaced only by a MEET, or by the first ping from a known node since
+    /// this process started.
     fn learn_own_ip(&mut self, local_ip: &str, kind: Kind, is_known_peer: bool) {
         let is_first_known_peer = is_known_peer && !self.knows_own_ip;
         if is_known_peer {
@@ -539,7 +550,8 @@ impl Cluster {
         self.mark_changed(SaveNeed::Lazy);
     }
 
-    /// Starts a handshake with the node at this address, unless one is in progress.
+    /// Starts a handshake with the node at this address, unless one is in progress. Does nothing at `HANDSHAKES_MAX`,
+    /// or without a bus port. The node has a random ID until it answers.
     pub(super) fn begin_handshake(&mut self, address: Address, flags: NodeFlags) {
         let handshakes = self.nodes.iter().filter(|(_, node)| node.flags.has(NodeFlags::HANDSHAKE));
         let mut count = 0;
@@ -557,6 +569,7 @@ impl Cluster {
         let mut node = Node::new(id, shard_id, flags.or(NodeFlags::HANDSHAKE), self.now.mono);
         node.address = address;
         self.nodes.add(node);
+        // The timer handler opens the link.
         self.wake_at(self.now.mono);
     }
 
@@ -610,6 +623,7 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(key) else { return };
         // Ignore a pong time in the future, which means that the sender's clock is ahead.
         let age_us = u64::try_from(self.now.unix_us - i64::from(entry.pong_received) * 1_000_000);
+        // A `ping_sent` of 0 means that the reporter has no unanswered ping to the node.
         if let Ok(age_us) = age_us
             && is_reported_healthy
             && entry.ping_sent == 0
@@ -656,7 +670,8 @@ impl Cluster {
         self.banned.get(id).is_some_and(|until| *until > self.now.mono)
     }
 
-    /// Prevents gossip from adding a node again for this many seconds.
+    /// Prevents gossip from adding a node again for this many seconds. Heartbeats announce the ban, so that other nodes
+    /// forget the node too. Does nothing if `NODES_MAX` nodes are already banned.
     pub(super) fn ban(&mut self, id: NodeId, seconds: u64) {
         let until = self.now.mono.plus_us(seconds.saturating_mul(1_000_000));
         if until > self.now.mono && self.banned.len() < NODES_MAX {
@@ -664,9 +679,12 @@ impl Cluster {
         }
     }
 
-    /// Applies the metadata in the sender's extensions.
+    /// Replaces the sender's metadata with that in its extensions. A missing or invalid value is cleared, except for
+    /// the shard ID, which this node also adopts if it replicates the sender. Forgotten nodes and secrets are handled
+    /// too.
     fn apply_extensions(&mut self, sender: NodeKey, header: &Header, extensions: Vec<Extension>) {
-        // The first messages between two nodes never carry extensions, so their absence must not clear the metadata.
+        // The flag means that the sender supports extensions, not that this packet has any. Such a sender omits them
+        // until it knows that this node supports them too, which must not clear its metadata.
         if extensions.is_empty() && header.message_flags.has(MessageFlags::EXTENSIONS) {
             return;
         }
@@ -746,8 +764,8 @@ impl Cluster {
         self.remove_node(key);
     }
 
-    /// The offset that this node advertises, by which siblings rank themselves for failover. Data from another shard do
-    /// not count.
+    /// The offset that this node advertises, by which siblings rank themselves for failover. It is 0 for a demoted
+    /// master or a replica from another shard until it has synced, because its offset is not comparable with theirs.
     pub(super) fn my_offset(&self) -> u64 {
         if self.nodes.myself().is_replica() && !self.candidacy.has_comparable_offset() {
             0
