@@ -143,7 +143,8 @@ impl Stream {
     fn begin_command(&mut self) -> Result<bool, Garbled> {
         match self.bytes.get(self.parsed) {
             None => Ok(false),
-            // A keepalive between commands.
+            // A keepalive between commands. It becomes a command without arguments, so that its byte is consumed and
+            // forwarded like any other.
             Some(b'\n' | b'\r') => {
                 self.parsed += 1;
                 let args = self.args.len()..self.args.len();
@@ -222,7 +223,8 @@ impl Stream {
         Some((self.args[args].iter().map(|range| &self.bytes[range.clone()]).collect(), end))
     }
 
-    /// The first argument of each command that follows, which is usually its key.
+    /// The first argument, usually a key, of each of the next `commands_max` commands. It is used for prefetching, and
+    /// consumes no command.
     pub fn next_keys(&self, commands_max: usize) -> impl Iterator<Item = &[u8]> {
         let commands = self.commands[self.taken..].iter().take(commands_max);
         commands.filter_map(|command| {
@@ -232,7 +234,8 @@ impl Stream {
         })
     }
 
-    /// Passes the unforwarded bytes up to `end`, the end of an applied command, to `hand_on`, and discards them.
+    /// Passes the unforwarded bytes up to `end` to `hand_on`, and discards them. `end` must be the end of the last
+    /// command that `next_command` returned. Offsets obtained before this call become invalid.
     pub fn forget(&mut self, end: usize, hand_on: impl FnOnce(&[u8])) {
         hand_on(&self.bytes[self.done..end]);
         self.done = end;
@@ -245,6 +248,7 @@ impl Stream {
     /// Removes the applied bytes and commands from the buffers, and shifts the remaining offsets.
     fn compact(&mut self) {
         let done = std::mem::take(&mut self.done);
+        // The number of arguments that belong to the applied commands.
         let args = self.commands[..self.taken].last().map_or(0, |last| last.args.end);
         self.bytes.drain(..done);
         self.args.drain(..args);

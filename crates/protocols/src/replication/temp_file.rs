@@ -53,6 +53,7 @@ impl Job for DiskWorker {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.0, wait) {
+                // A panic has already been logged, and must not stop the work that is queued behind it.
                 Received::Item(work) => drop(contain_panic(work)),
                 Received::Empty => return Progress::Idle,
                 Received::Closed => return Progress::Done,
@@ -83,12 +84,14 @@ impl ReadBack {
         if self.is_asked() { self.allocated.load(Ordering::Relaxed).min(read_bytes_max) } else { self.bytes.capacity() }
     }
 
-    /// Queues a read of the bytes that start at `from`.
+    /// Queues `read`, which must return the bytes that start at `from`. The buffered bytes and the result of any read
+    /// in flight are discarded. `has` collects the new result.
     pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
         let (sender, receiver) = channel();
         self.from = from;
         self.bytes = Vec::new();
         self.asked = Some(receiver);
+        // A superseded read may still update the old counter.
         self.allocated = Arc::default();
         let wake = queue.wake();
         let allocated = self.allocated.clone();
@@ -114,6 +117,7 @@ impl ReadBack {
                     self.bytes = read?;
                 }
                 Err(TryRecvError::Empty) => return Ok(false),
+                // The worker has exited without executing the read.
                 Err(TryRecvError::Disconnected) => {
                     self.asked = None;
                     return Err(io::Error::other("the file has no reader"));

@@ -56,7 +56,7 @@ const CLAIM_RETRY_US: u64 = 1_000_000;
 /// Why a save cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaveRefusal {
-    /// Another save is running.
+    /// Another save is postponed, or a snapshot is running that is not for an automatic AOF rewrite.
     Busy,
     /// No thread could be started, or the RDB dialect cannot represent the data.
     Failed(String),
@@ -86,7 +86,8 @@ impl Waiting {
     }
 }
 
-/// Starts an RDB save. If no snapshot can start yet, the save is postponed, which also counts as success.
+/// Starts an RDB save, unless it is refused (see `SaveRefusal`). If no snapshot can start yet, as during an automatic
+/// AOF rewrite, the save is postponed, which also counts as success.
 pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRefusal> {
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
@@ -237,7 +238,7 @@ pub(super) fn version_aux(dialect: RdbDialect) -> (&'static str, Vec<u8>) {
     }
 }
 
-/// The options for writing files, from the configuration.
+/// The options and metadata for writing an RDB file. Also logs warnings for data that `rdb-dialect` cannot represent.
 pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
     let config = &server.config;
     let access = access_note(server);
@@ -273,7 +274,7 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
 fn access_note(server: &Server) -> AccessNote {
     match eviction_policy(server).map(|policy| policy.order) {
         Some(VictimOrder::Lfu | VictimOrder::Adaptive) => AccessNote::Frequency,
-        // The LRM policies evict in the same order, but their times are not idle times.
+        // The LRM (least recently modified) policies also use `VictimOrder::Lru`, but their times are not idle times.
         Some(VictimOrder::Lru) if server.keyspace.policy.access == AccessPolicy::Lru => AccessNote::Idle,
         Some(VictimOrder::Lru | VictimOrder::Ttl | VictimOrder::Random | VictimOrder::Queues) | None => {
             AccessNote::None
@@ -324,7 +325,7 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
         aux.push(("repl-id", server.replication.replid.clone().into_bytes()));
         aux.push(("repl-offset", server.replication.offset().to_string().into_bytes()));
     }
-    // A replica records that its replication stream originates from Redis 8.
+    // A replica records that its stream originates from Redis 8, whose JSON writes are replayed by different rules.
     if server.is_replica() && server.keyspace.policy.replays_redis_8_json {
         aux.push((REDIS_8_STREAM, number(1)));
     }
@@ -415,6 +416,7 @@ fn scan_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> Snapshot
         && !running.all_taken
     {
         running.all_taken = true;
+        // Notify the writer that no more pieces follow. This does not wait for it.
         running.snapshot.finish();
     }
     step
@@ -544,8 +546,8 @@ fn finish(cx: &mut PersistenceContext<'_>, end: SnapshotEnd) -> Option<Event> {
     None
 }
 
-/// Cancels a running or postponed save as if it had never begun, and returns whether there was one. A scheduled save is
-/// cancelled too, but does not count for the result.
+/// Cancels a running or postponed save as if it had never begun, and returns whether there was one. A pending BGSAVE
+/// SCHEDULE is cancelled too, but does not count for the result.
 pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
     persistence.rdb_scheduled = false;
     let was_postponed = std::mem::take(&mut persistence.rdb_waits);
@@ -622,7 +624,8 @@ pub fn cron(server: &mut Server) {
     }
 }
 
-/// Retries a failed save every few seconds, whether or not a save point is due.
+/// Retries a failed save, at most every `RETRY_US`, whether or not a save point is due. It is called when disk space
+/// may have been freed, or while a replica cannot apply writes until a save succeeds.
 pub(super) fn retry_failed(server: &mut Server) {
     const RETRY_US: u64 = 5_000_000;
     let persistence = &server.persistence;

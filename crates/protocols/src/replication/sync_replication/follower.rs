@@ -45,7 +45,8 @@ struct Latest {
 impl Follower {
     /// The initial state after a restart, which assumes that the previous process may have granted leases.
     pub fn after_restart(now: MonoTime) -> Follower {
-        // With the highest term, no master can release this lease early.
+        // The master is unknown, so the lease has a placeholder ID. With the highest term, no master can release it
+        // early.
         let term = Term { number: u64::MAX, ..Term::default() };
         let unknown = Lease { term, until: now.plus_us(LEASE_WAIT_US) };
         Follower { leases: BTreeMap::from([(CopyId::default(), unknown)]), ..Follower::default() }
@@ -60,6 +61,7 @@ impl Follower {
 
     /// The acknowledgement to send on this link, if the master sends heartbeats on it and the offset or heartbeat has
     /// changed.
+    /// `copy`, `promised` and `offset` are this replica's own ID, highest promised term and replication offset.
     pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: ReplOffset) -> Option<Ack> {
         let stamp = self.latest.filter(|latest| latest.link == link)?.stamp;
         let current = SentAck { offset, stamp };

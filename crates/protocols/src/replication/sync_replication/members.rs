@@ -94,7 +94,7 @@ impl Peer {
 }
 
 impl Members {
-    /// Notes the writes of an epoch, which end at this offset.
+    /// Queues the writes of one event loop iteration (*epoch*) as uncommitted. They end at the offset `end`.
     pub fn push(&mut self, epoch: CommitEpoch, end: ReplOffset, at: MonoTime) {
         debug_assert!(self.batches.back().is_none_or(|last| last.epoch < epoch), "epochs increase");
         debug_assert!(self.batches.back().is_none_or(|last| last.end <= end), "the offset never decreases");
@@ -224,7 +224,8 @@ impl Members {
         self.peers.get(&copy).is_some_and(|peer| peer.acknowledged.is_some() && now.since(peer.heard_at) <= REPLACED_US)
     }
 
-    /// The replicas whose acknowledgements the master does not wait for. They are included however far they lag.
+    /// The outsiders that are still catching up, however far they lag. Only the simulator uses this, to add members
+    /// before they are in sync.
     pub fn outsiders(&self) -> impl Iterator<Item = Member> {
         // A replica has a `target` while it sends acknowledgements but has not caught up.
         let outsiders = self.peers.iter().filter(|(_, peer)| !peer.is_waited_for() && peer.target.is_some());

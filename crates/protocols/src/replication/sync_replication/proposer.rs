@@ -140,7 +140,7 @@ impl Proposer {
     }
 
     /// Advances the proposer's phase as far as the voters' answers allow. Returns a `Register` that the caller must
-    /// merge into this node's register, if there is a change.
+    /// merge into this node's register, if there is a change. `store` and `register` are this node's own.
     pub fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if self.term().is_some_and(|term| register.promised > term) {
             // A forced takeover survives the loss of its term, and tries a higher one.
@@ -275,6 +275,7 @@ impl Proposer {
             return None;
         }
         let version = self.committed()?.version;
+        // `wanted` is an edited clone of the committed record, so it still has the same version.
         if self.committed() == Some(&wanted) {
             self.asking_since = None;
             return None;

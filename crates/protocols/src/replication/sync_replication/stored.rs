@@ -19,7 +19,7 @@ pub struct Stored {
     pub proof: Option<Proof>,
     /// This node's shard. In a cluster it is the shard id; under Sentinel it is random.
     pub shard: String,
-    /// The registers, by shard ID.
+    /// The registers, by shard ID. Each holds the highest promised term and the newest record of the in-sync set.
     pub registers: BTreeMap<String, Register>,
     /// On a sentinel, the shard of each master, by the master's name.
     pub shards: BTreeMap<String, String>,
@@ -67,7 +67,7 @@ impl Stored {
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 
-    /// The register of this node's own shard.
+    /// The register of this node's own shard, or an empty register if none is stored.
     pub fn own(&self) -> &Register {
         const EMPTY: &Register =
             &Register { promised: super::record::Term { number: 0, proposer: StoreId(0) }, record: None };

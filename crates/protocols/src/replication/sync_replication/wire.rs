@@ -185,6 +185,7 @@ pub(super) fn is_valid(register: &Register) -> bool {
     register.promised.number <= COUNTER_MAX && register.record.as_ref().is_none_or(is_valid_record)
 }
 
+/// Does this record of an in-sync set have bounded counters, names that are safe to log, and valid slot transfers?
 fn is_valid_record(record: &Record) -> bool {
     record.version.term.number <= COUNTER_MAX
         && record.version.serial <= COUNTER_MAX

@@ -162,7 +162,8 @@ fn pin(persistence: &mut Persistence, host: &dyn Host, mut names: Vec<Vec<u8>>, 
     backup.pin_orders = aof.orders();
 }
 
-/// Handles the result of `pin`: the hard links were created, or the attempt failed.
+/// Handles the result of the `pin` request `number`, and advances the backup's state on success. The caller must pass
+/// an error to `interrupt`, which aborts the backup.
 pub(super) fn pinned(
     cx: &mut PersistenceContext<'_>,
     number: u64,
@@ -220,7 +221,8 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
     seal_now(server).map(Some)
 }
 
-/// Seals a backup whose BACKUP SEAL was issued in a transaction.
+/// Seals a backup whose BACKUP SEAL was issued in a transaction. It blocks until the background job has finished, so
+/// that the reply is not sent earlier.
 pub fn seal_after_turn(server: &mut Server) {
     if server.persistence.backup.seals_after_turn {
         server.persistence.backup.seals_after_turn = false;
@@ -289,6 +291,7 @@ fn remove_aof_files(persistence: &mut Persistence, host: &dyn Host) {
     debug_assert!(aof.writer.is_none(), "the AOF is closed before its files are removed");
     let mut manifests = vec![std::mem::take(&mut aof.manifest)];
     if let Some(committing) = &mut aof.committing {
+        // This makes `rewrite::committed` ignore the result.
         committing.is_unwanted = true;
         manifests.push(std::mem::take(&mut committing.manifest));
     }
@@ -347,7 +350,7 @@ pub fn abort(server: &mut Server) -> Result<(), CommandError> {
 }
 
 /// BACKUP CLEANUP: removes all files in the backup directory, whatever their origin. They are deleted once the AOF
-/// background job has executed the returned number of requests.
+/// background job has executed the returned number of requests. Returns None if there are no files.
 ///
 /// # Errors
 /// If a backup is in progress.
@@ -385,6 +388,7 @@ pub fn cron(cx: &mut PersistenceContext<'_>) {
         return;
     }
     log::notice(&format!("BACKUP: auto cleaning sealed backup after {ttl} seconds"));
-    // The backup is sealed, so this is not refused. If no thread can be started, the files stay until the next attempt.
+    // The backup is sealed, so this is not refused. If no thread can be started, the backup is forgotten anyway, and
+    // its files stay until BACKUP CLEANUP.
     let _ = clean_up(cx);
 }

@@ -152,6 +152,7 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
         writer.note_unknown_position();
     }
     aof.writer = Some(writer);
+    // The first appended command must be preceded by a SELECT.
     server.propagation.forget_selected();
     aof.other_bytes = other_bytes;
     aof.rewrite_base_bytes = aof.current_bytes();
@@ -289,6 +290,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let waiting_clients = server.held.len();
     let policy = server.config.appendfsync;
     let aof = &mut server.persistence.aof;
+    // No file is open, or the open file was abandoned after `Trust::Lost`.
     if !aof.takes_commands() {
         return;
     }
@@ -334,6 +336,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
 }
 
 /// Adds the duration of a write to the statistics and to the latency monitor.
+/// The event names are those of Redis. A running snapshot counts as an active child.
 fn record_write_latency(server: &mut Server, write_us: u64) {
     let event = if server.persistence.aof.syncing_since.is_some() {
         "aof-write-pending-fsync"
@@ -358,7 +361,7 @@ fn handle_write_success(aof: &mut Aof, written_offset: PropagationOffset) {
     aof.written_offset = written_offset;
 }
 
-/// Records a failed write, which `flush` retries later.
+/// Records a failed write, which `flush` retries later, and disconnects the clients whose held replies depend on it.
 fn handle_write_error(server: &mut Server, error: &io::Error) {
     let aof = &mut server.persistence.aof;
     let was_retry = matches!(aof.trust, Trust::WriteFailed(_));
@@ -385,6 +388,7 @@ fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
     let is_due = match cx.config.appendfsync {
         AppendFsync::No => false,
         AppendFsync::Always => {
+            // There is a deadline only while fewer clients wait than `finish_sync` expects.
             let group_commit_deadline = aof.gathers_until(waiting_clients);
             group_commit_deadline.is_none_or(|deadline| now >= deadline)
         }
@@ -464,6 +468,7 @@ pub fn settle(server: &mut Server) {
         debug_assert!(synced_epoch <= server.propagation.ended_epoch(), "only ended epochs are synced");
         aof.released = aof.released.max(synced_epoch);
     }
+    // `turning_off` is the number of requests up to and including the last one that `turn_off` sent.
     let has_turned_off = aof.turning_off.is_some_and(|orders| orders_done >= orders);
     if has_turned_off {
         aof.turning_off = None;
@@ -534,8 +539,8 @@ fn mark_untrusted(server: &mut Server, why: String) {
     // unacknowledged.
     epoch::end(server);
     rewrite::abandon(&mut PersistenceContext::of(server));
-    // The buffered commands are kept if a rewrite is being committed, because its files may be independent of the
-    // failed file.
+    // The buffered commands are kept only if a rewrite with a temporary incremental file is being committed, because
+    // its files do not depend on the damaged ones.
     if !server.persistence.aof.takes_commands()
         && let Some(writer) = &mut server.persistence.aof.writer
     {
@@ -588,6 +593,7 @@ fn rewrite_if_grown(server: &mut Server) {
     // `begin` logs any failure.
     let _ = rewrite::begin(server);
     if let Some(rewrite) = &mut server.persistence.aof.rewrite {
+        // Clients cannot foresee this rewrite, so their saves wait for it instead of failing.
         rewrite.is_automatic = true;
     }
 }
@@ -608,7 +614,8 @@ pub(super) fn sync_ahead_of_rewrite(server: &mut Server) -> bool {
     !is_in_flight
 }
 
-/// Writes all buffered commands and requests a sync.
+/// Ends the epoch, and writes all buffered commands. If the AOF is healthy, it also records the replication position
+/// and requests an fsync, whatever `appendfsync` is. It does not wait for the fsync.
 pub(super) fn write_and_sync(server: &mut Server) {
     epoch::end(server);
     note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
@@ -619,7 +626,7 @@ pub(super) fn write_and_sync(server: &mut Server) {
     }
 }
 
-/// Blocks until the background job has executed all requests.
+/// Blocks until the background job has executed all requests, and handles their results.
 pub(super) fn wait_for_background(server: &mut Server) {
     while has_pending_orders(&server.persistence.aof) {
         server.host.wait_for_jobs();
@@ -640,7 +647,8 @@ pub fn settle_files(server: &mut Server) {
     wait_for_background(server);
 }
 
-/// CONFIG SET appendonly. The writes are durable once the background job has executed the returned number of requests.
+/// CONFIG SET appendonly. Disabling the AOF also fails any backup in progress, and may return a number of requests: the
+/// writes are durable once the background job has executed that many. Enabling only begins or schedules a rewrite.
 ///
 /// # Errors
 /// The error for the client if the AOF cannot be enabled.
@@ -674,7 +682,7 @@ pub(super) fn follow_directive(server: &mut Server) {
 }
 
 /// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
-/// current manifest names files that are about to be replaced.
+/// current manifest names files that are about to be replaced. Also skipped unless the AOF is healthy.
 pub(super) fn request_end_offset(cx: &mut PersistenceContext<'_>) {
     let disk = cx.host.disk();
     let offset = cx.propagation.offset();

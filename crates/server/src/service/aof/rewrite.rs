@@ -100,6 +100,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     // Switching files within a transaction would split it.
     let is_in_transaction = server.propagation.is_within_unit();
     let must_wait = !is_free || backup_needs_files || is_in_transaction;
+    // If much of the AOF is unsynced, this requests an fsync, and returns false until that has completed.
     let may_begin = if must_wait { false } else { aof::sync_ahead_of_rewrite(server) };
     if !may_begin {
         server.persistence.aof.rewrite_scheduled = true;
@@ -157,6 +158,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
 fn start_base(server: &mut Server, incremental_is_temp: bool) -> Result<(), String> {
     let offset = server.propagation.offset();
     let base_is_rdb = server.config.aof_use_rdb_preamble;
+    // This counter, which RDB saves share, makes the name of the temporary file unique.
     server.persistence.saves_begun += 1;
     let process = server.identity.process_id;
     let number = server.persistence.saves_begun;
@@ -232,9 +234,10 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     }
     let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
     if let Some(background) = &mut aof.background {
+        // This queues the manifest's write. `aof::follow` below then holds replies until it has completed.
         background.list_new_file(manifest);
     }
-    // Under `always`, this sync releases any replies that are still held.
+    // The requests above count as an fsync in flight, so `appendfsync` triggers no other until they have completed.
     aof.syncing_since = Some(server.now.mono);
     aof::follow(server);
     Ok(())
@@ -287,6 +290,7 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
     // The new base contains the writes of all incremental files except the open one.
     let kept_count = if is_on { 1 } else { 0 };
     manifest.retire_incrementals(kept_count);
+    // The *history* lists the obsolete files, which now include the old base and the retired incremental files.
     let removals = manifest.history.iter().map(|file| absolute(&file.name)).collect();
     let new_manifest = aof.new_manifest(&manifest, |path| disk.absolute(path));
     // A second manifest, without the obsolete files, is installed after they have been removed.
@@ -410,6 +414,7 @@ fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host) {
 /// Aborts the running rewrite, if any.
 pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
     let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return };
+    // Dropping the snapshot signals its writer job to stop.
     cx.persistence.running = None;
     cx.keyspace.discard_snapshot();
     if rewrite.incremental_is_temp {
@@ -419,9 +424,9 @@ pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
     cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
 }
 
-/// Called before the dataset that a rewrite is writing is replaced. If the rewrite's files are independent of the
-/// current files, the rewrite is aborted and rescheduled. Otherwise it continues, because the data to be loaded is the
-/// same as in its files.
+/// Called before the dataset is reloaded from the AOF. A rewrite with a temporary incremental file is aborted and
+/// rescheduled, because its data may differ from the files that are loaded. Any other rewrite continues, because its
+/// files hold the same data as those.
 pub(crate) fn restart_if_independent(cx: &mut PersistenceContext<'_>) {
     if cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.incremental_is_temp) {
         abandon(cx);
@@ -447,6 +452,7 @@ pub(crate) fn turn_on(server: &mut Server) -> Result<(), String> {
     server.persistence.aof.state = AofState::WaitRewrite;
     match request(server) {
         Ok(()) => Ok(()),
+        // `Busy` means that an earlier rewrite is being committed, which `cancel` does not abort.
         Err(RewriteRefusal::Scheduled | RewriteRefusal::Busy) => {
             server.persistence.aof.rewrite_scheduled = true;
             log::notice(
@@ -515,6 +521,7 @@ pub(super) fn excess_growth(aof: &Aof, config: &Config) -> Option<i64> {
 
 /// Returns true if a rewrite must begin for this `excess_growth`, and false while failed rewrites delay it.
 pub(super) fn poll_automatic(aof: &mut Aof, growth: i64, now: Now) -> bool {
+    // After repeated failures, this call may start a delay. Only that call returns the length, so it is logged once.
     let (must_wait, new_delay_minutes) = aof.limit.holds_back(now.mono);
     if !must_wait {
         log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
