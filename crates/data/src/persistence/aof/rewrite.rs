@@ -252,6 +252,7 @@ impl CommandSink {
         let Some(set) = SetRef::of(entry) else { return Ok(()) };
         let args_per_member = 1;
         self.write_in_batches(b"SADD", key, set.len(), args_per_member, set.iter(), CommandSink::element)?;
+        // Only the `Dict` encoding stores expiry times of members.
         if let SetRef::Dict(dict) = set
             && dict.next_expiry().is_some()
         {
@@ -334,6 +335,7 @@ impl CommandSink {
             );
             return Err(io::Error::other(why));
         }
+        // The TTL is 0 (none), because `write_key` sets any expiry afterwards.
         self.command(&[b"RESTORE", entry.key(), b"0", &payload]);
         Ok(())
     }
@@ -380,6 +382,7 @@ impl CommandSink {
     fn write_stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(stream) = stream::read(entry) else { return Ok(()) };
         // Only an existing message can become pending, so a placeholder stands for each one that is gone.
+        // IDs above the stream's last ID get none, because XSETID cannot set a last ID below an existing message.
         let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
         let gone: BTreeSet<StreamId> =
             pending.filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
@@ -459,6 +462,7 @@ impl CommandSink {
     /// Writes a consumer group with its consumers, their pending messages, and the messages that XNACK has released.
     fn write_consumer_group(&mut self, key: &[u8], name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
         let last = group.last_id.to_string();
+        // ENTRIESREAD -1 means that the count is unknown.
         let read = group.entries_read.map_or_else(|| "-1".to_owned(), |read| read.to_string());
         self.command(&[b"XGROUP", b"CREATE", key, name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
         for (consumer, state) in group.consumers() {
@@ -500,7 +504,7 @@ impl CommandSink {
             let maxsize = maxsize.as_bytes();
             self.command(&[b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", maxsize]);
         }
-        // Records of any age are written.
+        // `additions` holds the idempotency records. Records of any age are written.
         let since = 0;
         let producers = stream.additions.iter().flat_map(|records| records.producers(since));
         for (producer, records) in producers {
@@ -540,7 +544,9 @@ impl PieceSink for CommandSink {
         Ok(())
     }
 
+    /// Completes the output, and returns its size in bytes.
     fn finish(&mut self) -> io::Result<u64> {
+        // A snapshot without keys may have had no piece, but still needs the preamble.
         self.write_preamble();
         self.flush()?;
         self.sink.commit()?;

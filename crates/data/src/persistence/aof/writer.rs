@@ -124,6 +124,7 @@ impl Writer {
 
     /// Buffers the commands of one event loop iteration. `position` is the replication ID, offset and selected database
     /// after them, if known. `is_stream` is true if `commands` is identical to the replication stream.
+    /// `commands` and `now` are treated as in `gather`.
     pub fn gather_at(
         &mut self,
         commands: &mut Vec<u8>,
@@ -209,6 +210,7 @@ impl Writer {
     }
 
     /// Buffers a turn's commands. `now` is the time in seconds, if timestamps are enabled.
+    /// `commands` may be left either empty or unchanged, so the caller must clear it before reuse.
     pub fn gather(&mut self, commands: &mut Vec<u8>, now: Option<i64>) {
         if commands.is_empty() {
             return;

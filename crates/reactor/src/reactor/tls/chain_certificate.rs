@@ -45,6 +45,8 @@ struct Envelope<'a> {
 }
 
 impl ChainCertificate {
+    /// Decodes a certificate without verifying it. None if it is malformed. An invalid extension value does not fail
+    /// here; `Extensions::unusable` records it if it matters.
     pub(super) fn parse(der: &CertificateDer<'_>) -> Option<ChainCertificate> {
         let envelope = Envelope::from_der(der).ok()?;
         let fields: TbsCertificate<'_> = envelope.signed_part.decode_as().ok()?;
@@ -52,6 +54,7 @@ impl ChainCertificate {
         if fields.algorithm != envelope.algorithm {
             return None;
         }
+        // Key identifiers are only hints for finding the issuer, so a malformed one counts as absent.
         let key_id = fields.extension::<SubjectKeyIdentifier>().unwrap_or_default();
         let issuer_id = fields.extension::<AuthorityKeyIdentifier>().unwrap_or_default();
         Some(ChainCertificate {
@@ -126,7 +129,7 @@ impl ChainCertificate {
     }
 }
 
-/// The first common name, escaped and shortened for the log.
+/// The first common name, escaped and shortened for the log. It is redacted if the log hides user data.
 fn describe_name(name: &DirectoryName) -> String {
     let common_names = name.values(COMMON_NAME).unwrap_or_default();
     let Some(common_name) = common_names.first() else { return "without a CN".to_owned() };

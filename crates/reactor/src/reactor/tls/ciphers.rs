@@ -92,6 +92,7 @@ fn is_selected(name: &str, selector: &str) -> bool {
 
 /// Is `word` the name of this suite, or of a group that contains it?
 fn is_of_group(name: &str, word: &str) -> bool {
+    // Translate OpenSSL's group name to the dash-separated part that the names of its suites contain.
     let part = match word {
         "DEFAULT" | "ALL" | "HIGH" | "TLSv1.2" | "AEAD" => return true,
         "kECDHE" | "kEECDH" | "EECDH" | "ECDH" => "ECDHE",
@@ -106,7 +107,8 @@ fn is_of_group(name: &str, word: &str) -> bool {
     name == part || name.split('-').any(|of_name| of_name == part)
 }
 
-/// The suites of TLS 1.3 that a list names. An empty list selects all of them.
+/// The suites of TLS 1.3 that a list names. An empty list or `DEFAULT` alone selects all of them. Unknown names are
+/// ignored, but at least one suite must remain.
 pub(super) fn tls13_suites(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
     let all = TLS13_SUITES.into_iter();
     if words_of(list).all(|word| word == "DEFAULT") {

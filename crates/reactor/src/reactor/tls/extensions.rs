@@ -72,6 +72,7 @@ struct EncodedBasicConstraints<'a> {
 }
 
 impl Extensions {
+    /// Decodes a certificate's extensions. An invalid one is recorded in `unusable`, for `restrictions` to refuse.
     pub(super) fn parse(encoded: &[Extension<'_>]) -> Extensions {
         let mut extensions = Extensions::default();
         for extension in encoded {
@@ -93,7 +94,7 @@ impl Extensions {
         self.key_usage.is_none_or(|usage| usage & bits != 0)
     }
 
-    /// Returns false if the extension invalidates the certificate.
+    /// Decodes one extension into its field. Returns false if the extension invalidates the certificate.
     fn add(&mut self, extension: &Extension<'_>) -> bool {
         let is_critical = extension.critical == Some(true);
         let Ok(id) = extension.id.decode_as::<ObjectIdentifier>() else { return !is_critical };
@@ -109,6 +110,7 @@ impl Extensions {
                 self.has_critical_resources |= is_critical;
                 true
             }
+            // Proxy certificates are not supported, even if the extension is not marked critical.
             PROXY_CERTIFICATE => false,
             _ => !is_critical || WITHOUT_EFFECT.contains(&id),
         }
@@ -140,6 +142,7 @@ fn parse_bits(value: &[u8]) -> Option<u8> {
     let bits = BitStringRef::from_der(value).ok()?;
     match bits.raw_bytes() {
         [] => Some(0),
+        // The unused low bits of the last byte are padding, and must not grant a usage.
         [only] => Some(only & (u8::MAX << bits.unused_bits())),
         [first, ..] => Some(*first),
     }

@@ -70,6 +70,7 @@ impl<'a> TlsSettings<'a> {
     }
 
     /// Also trusts the certificates of the system's store. Those that cannot be parsed are skipped.
+    /// Call this before building a configuration: it does nothing while a verifier shares the trusted certificates.
     pub fn trusting(mut self, certificates: &[CertificateDer<'static>]) -> TlsSettings<'a> {
         if let Some(trusted) = Arc::get_mut(&mut self.trusted) {
             for certificate in certificates {
@@ -157,7 +158,7 @@ impl<'a> TlsSettings<'a> {
     }
 
     /// The certificate for connections to other servers: the client certificate if one is configured, or else the
-    /// server's. None if the key is missing.
+    /// server's. None if the certificate or its key is not configured. An unreadable file is an error.
     fn client_identity(&self) -> Result<Option<CertifiedKey>, String> {
         let files = IdentityFiles::of_client(self.config);
         if files.certificate.is_empty() || files.key.is_empty() {
@@ -175,6 +176,7 @@ impl<'a> TlsSettings<'a> {
     fn client_with(&self, identity: Option<CertifiedKey>, peer: Peer) -> Result<Arc<ClientConfig>, String> {
         let names = expected_names(&self.config.tls_expected_peer_name.display())?;
         let verifier = self.verifier(peer, names);
+        // rustls requires `dangerous` for any custom verifier. `Verifier` still checks the whole chain.
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?
@@ -219,6 +221,7 @@ impl<'a> TlsSettings<'a> {
                     return Err(format!("Failed to configure CA certificate(s) file/directory: {why}"));
                 }
                 let peer = if asked == TlsAuthClients::Optional { Peer::OptionalClient } else { Peer::Client };
+                // The list of names is empty, because `tls-expected-peer-name` does not apply to clients.
                 let verifier = self.verifier(peer, Vec::new());
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }

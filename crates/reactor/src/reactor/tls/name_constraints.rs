@@ -47,7 +47,9 @@ impl NameConstraints {
         self.permitted.len() + self.excluded.len()
     }
 
-    /// Only the subtrees of the name's own form apply. A name that cannot be compared with them is not allowed.
+    /// Whether `name` is in a permitted subtree, if there are any, and in no excluded one. Only subtrees of the name's
+    /// own form (DNS name, email address and so on) count. A subtree that cannot be compared with the name never
+    /// permits it, and always excludes it.
     pub(super) fn allows(&self, name: &GeneralName) -> bool {
         let of_same_form = |subtree: &&Subtree| subtree.base.has_form_of(name);
         let mut permitted = self.permitted.iter().filter(of_same_form).peekable();
@@ -93,7 +95,7 @@ fn contains_host(base: &str, host: &str) -> bool {
     if base.starts_with('.') { !prefix.is_empty() } else { prefix.is_empty() }
 }
 
-/// The part of `name` before `domain`, if the name ends with it in any case.
+/// The part of `name` before the suffix `domain`, ignoring ASCII case. Label boundaries are not checked.
 fn strip_domain<'a>(name: &'a str, domain: &str) -> Option<&'a str> {
     let prefix_len = name.len().checked_sub(domain.len())?;
     let (prefix, suffix) = name.split_at_checked(prefix_len)?;

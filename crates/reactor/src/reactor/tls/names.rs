@@ -97,6 +97,7 @@ impl GeneralName {
         }
     }
 
+    /// Whether both are the same kind of name, such as two DNS names, whatever their values.
     pub(super) fn has_form_of(&self, other: &GeneralName) -> bool {
         if let GeneralName::Other { tag_number, type_id } = self
             && let GeneralName::Other { tag_number: other_tag_number, type_id: other_type_id } = other
@@ -177,6 +178,7 @@ fn parse_text(value: AnyRef<'_>) -> Option<String> {
     }
 }
 
+/// The text as it is compared: in ASCII lower case, trimmed, and with each run of ASCII whitespace as one space.
 fn normalize(text: &str) -> Vec<u8> {
     let is_space = |character: char| character.is_ascii() && character.is_whitespace();
     let words: Vec<&str> = text.split(is_space).filter(|word| !word.is_empty()).collect();

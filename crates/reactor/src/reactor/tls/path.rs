@@ -48,6 +48,7 @@ pub(super) fn verify(
 
 impl<'a> Search<'a> {
     /// Continues a path whose last certificate, `last`, came from the peer.
+    /// Issuers are matched by name, trusted ones first. Signatures are checked once a trusted certificate is reached.
     fn continue_from_sent(&mut self, last: &'a ChainCertificate) -> bool {
         for issuer in self.trusted.with_subject(&last.issuer) {
             if !self.push(&issuer.certificate) {
@@ -126,6 +127,7 @@ impl<'a> Search<'a> {
             if certificate.is_signed_by(issuer, self.algorithms) {
                 continue;
             }
+            // The signature was not verified. The remaining checks only select the reason to report.
             if let Some(remedy) = super::certificate::unsupported_curve(&issuer.der) {
                 return Err(Refusal::new(issuer, depth + 1, Rule::UnsupportedCurve(remedy)));
             }
@@ -151,7 +153,8 @@ impl<'a> Search<'a> {
         self.path.iter().any(|used| used.der == certificate.der)
     }
 
-    /// Keeps the first reason, unless it only says that a candidate was not the issuer.
+    /// Records why a candidate path failed. An earlier reason is replaced only if it is an unknown issuer or a bad
+    /// signature, which may merely mean that the wrong CA was tried.
     fn record(&mut self, refusal: Refusal) {
         if self.refusal.is_unknown_issuer() {
             self.refusal = refusal;

@@ -22,6 +22,7 @@ pub(crate) fn parse(content: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static
     let sections = pem::parse_many(content).map_err(|error| error.to_string())?;
     let is_key = |section: &&Pem| section.tag().ends_with("PRIVATE KEY");
     let section = sections.iter().find(is_key).ok_or("no private key in it")?;
+    // Only OpenSSL's older form has this header. An encrypted PKCS #8 key names its cipher in its content.
     let cipher = section.headers().get("DEK-Info");
     let is_encrypted = cipher.is_some() || section.tag() == "ENCRYPTED PRIVATE KEY";
     if is_encrypted && pass.is_empty() {
@@ -69,6 +70,7 @@ fn decrypt_with<C: KeyIvInit + BlockModeDecrypt>(key: &[u8], iv: &[u8], content:
 
 /// Derives the key from a pass phrase. The first half is the digest of the phrase and the salt; the second half is the
 /// digest of the first half, the phrase and the salt.
+/// OpenSSL's older form prescribes this derivation, including MD5.
 fn derive_key(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
     let digest = |before: &[u8]| -> [u8; 16] {
         Md5::new().chain_update(before).chain_update(pass).chain_update(salt).finalize().into()

@@ -79,8 +79,9 @@ impl Refusal {
 }
 
 impl RecentWarnings {
-    /// Returns whether the line is new in this period and within the limit.
+    /// Records the line and returns true if it is new in this period and within the limit.
     fn insert(&mut self, line: &str, now: UnixTime) -> bool {
+        // The difference is absolute, because the wall clock can be set back.
         if now.as_secs().abs_diff(self.period_start_seconds) >= WARNING_PERIOD_SECONDS {
             self.period_start_seconds = now.as_secs();
             self.lines.clear();

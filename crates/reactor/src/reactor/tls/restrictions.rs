@@ -142,6 +142,8 @@ impl Restrictions {
         }
         // Without a DNS name, the common name can serve as one.
         for common_name in leaf.subject.values(COMMON_NAME)? {
+            // Trailing NUL bytes are tolerated. An embedded one could hide a host name from the constraints, so the
+            // subject counts as undecodable.
             let common_name = common_name.trim_end_matches('\0');
             if common_name.contains('\0') {
                 return None;

@@ -42,6 +42,7 @@ impl SessionCache {
 }
 
 impl StoresServerSessions for SessionCache {
+    /// Stores a session, and evicts the oldest if the cache is full. Returning true reports that it was stored.
     fn put(&self, id: Vec<u8>, value: Vec<u8>) -> bool {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         while sessions.order.len() >= self.count_max {

@@ -109,6 +109,7 @@ impl TlsStream {
     }
 
     /// Reads decrypted bytes until the buffer is full, the socket is empty, or `TAKEN_MAX` is reached.
+    /// As with a socket, `Ok(0)` for a non-empty buffer means that the peer has closed the connection.
     ///
     /// # Errors
     /// The connection is broken, no bytes have arrived (`WouldBlock`), or only records without content so far
@@ -125,6 +126,7 @@ impl TlsStream {
                     filled += count;
                     continue;
                 }
+                // A close without a TLS close notification counts as an ordinary end of the stream.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
                 // The session has no decrypted bytes left, and needs more from the socket.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

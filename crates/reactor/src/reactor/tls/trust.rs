@@ -120,7 +120,8 @@ impl Trusted {
             log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
         }
         let Some(certificate) = ChainCertificate::parse(der) else {
-            // Without a root, its intermediates would be trusted without its restrictions.
+            // Warn even if the caller ignores the error: if this is a root, its trusted intermediates are then used
+            // without its restrictions.
             log::warning(&format!("A certificate in {path} is malformed."));
             return Err(rustls::CertificateError::BadEncoding.into());
         };
@@ -132,6 +133,7 @@ impl Trusted {
         } else {
             log::warning(&format!("Ignoring a certificate in {path} that is not a CA certificate."));
         }
+        // Even an "ignored" certificate is kept, because its restrictions apply to the CAs that it has issued.
         self.certificates.push(TrustedCertificate { certificate, is_authority, issuers: OnceLock::new() });
         Ok(())
     }

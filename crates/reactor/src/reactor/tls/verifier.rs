@@ -43,6 +43,7 @@ pub(super) enum Peer {
 }
 
 impl Peer {
+    /// The peer's side of the handshake, which the key usages of its certificate must allow.
     pub(super) fn purpose(self) -> Purpose {
         match self {
             Peer::Client | Peer::OptionalClient | Peer::BusNode => Purpose::Client,
@@ -83,7 +84,8 @@ impl Verifier {
         Ok(())
     }
 
-    /// Only clients may have a certificate of version 1 or with `CA:TRUE`.
+    /// Refuses a leaf below X.509 version 3 or with `CA:TRUE`, unless the peer is a client. These forms are supported
+    /// for existing clients, which must not gain access to the cluster bus with them.
     fn check_form(&self, leaf: &ChainCertificate) -> Result<(), Rule> {
         let is_legacy = leaf.version != Version::V3 || leaf.extensions.is_ca();
         let is_client = matches!(self.peer, Peer::Client | Peer::OptionalClient);
