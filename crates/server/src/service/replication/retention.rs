@@ -64,6 +64,7 @@ pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime
         } else {
             return true;
         };
+        // The other kind of entry, for a dual-channel sync that has yet to request its stream, is released silently.
         if let Absent::Replica(name) = &place.absent {
             log::notice(&format!(
                 "Discarding the stream retained for a partial resync of replica {name} ({bytes} bytes beyond the \

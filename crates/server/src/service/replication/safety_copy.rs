@@ -57,7 +57,7 @@ fn path(config: &Config) -> PathBuf {
     format!("{}.before-resync", config.dbfilename.display()).into()
 }
 
-/// Starts writing the snapshot that the keyspace has begun.
+/// Starts writing, in the background, the snapshot that the keyspace has begun. A failure is only logged.
 fn begin(cx: &mut PersistenceContext<'_>, mut options: RdbOptions) {
     let path = path(cx.config);
     let incremental = cx.config.rdb_save_incremental_fsync;

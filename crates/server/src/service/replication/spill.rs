@@ -37,6 +37,7 @@ pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool
     let was_full = has_new_full_errors && !has_replies;
     shared.end_claim_if_met();
     let Some(queue) = cx.replication.disk_queue.clone() else { return false };
+    // This is replication's part of the shared budget. The measurement at the end of this function sets its `is_low`.
     let budget = queue.budget.clone();
     budget.reserve.store(reserved_bytes, Relaxed);
     let is_low = budget.is_low.swap(false, Relaxed);

@@ -113,6 +113,7 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
 /// in-sync set.
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let Some(sync) = cx.sync_replication.as_deref() else { return false };
+    // `began_at` is when this node last started, changed its role, began to lead, or had the directive set.
     let quiet_since = sync.began_at.max(sync.timers.member_seen_at);
     !cx.config.sync_replication && now.since(quiet_since) >= request_timeout_us(cx.config)
 }
@@ -122,7 +123,8 @@ fn may_propagate(server: &Server) -> bool {
     server.scripting.parked.is_none()
 }
 
-/// Acts on a change of the committed record.
+/// Starts or stops leading, depending on whether the proposer holds a committed record. Also acts on that record's
+/// changes since `before`, the committed record at the start of this step.
 fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     let may_propagate = may_propagate(server);
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
@@ -200,6 +202,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     if let Some(cluster) = &mut server.cluster {
         cluster.doubt_migrating_slots();
     }
+    // Schedule the deletion of the keys that a former master has left in slots of other nodes.
     export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
@@ -230,6 +233,8 @@ fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]
         return;
     };
     let Some(mut wanted) = proposer.committed().cloned() else { return };
+    // List the replicas that keep up. A silent member at this master's address counts as replaced, and is dropped
+    // early.
     wanted.members = members.review(now, timeout_us, &address);
     // Only the simulator adds replicas before they have caught up.
     if !waits_first {
@@ -274,6 +279,7 @@ fn own_address(cx: &SyncContext<'_>) -> String {
         Some(cluster) => vec![with_port(&cluster.nodes().myself().address.ip)],
         None if !config.replica_announce_ip.is_empty() => vec![with_port(&config.replica_announce_ip.display())],
         None => {
+            // Use the local addresses of the connections on which sentinels have voted.
             let voters = cx.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
             let hosts = voters.filter_map(|id| cx.clients.get(*id)?.laddr.rsplit_once(':'));
             hosts.map(|(host, _)| with_port(host.trim_matches(['[', ']']))).collect()
@@ -430,6 +436,7 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     if sync.committed_epoch == Some(committed_before) && lease_until == lease_before {
         return None;
     }
+    // A step may now unblock this master, or take the slots of an import that has waited for this commit.
     if sync.blocked_since.is_some() || !sync.transfers.finishing.is_empty() {
         sync.wake();
     }
@@ -446,6 +453,7 @@ fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
     const EXPIRED: MonoTime = MonoTime(0);
     const UNLIMITED: MonoTime = MonoTime(u64::MAX);
     let Some(sync) = server.sync_replication.as_deref() else { return UNLIMITED };
+    // Only a leading master has a lease. For any other master, `admission.is_open` alone decides.
     if !sync.is_leading {
         return UNLIMITED;
     }
@@ -496,6 +504,8 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_new_term = holds_replies && now.since(sync.began_at) < timeout_us(&server.config);
     let is_settled = is_open && !is_new_term;
     let admission = &mut sync.admission;
+    // `is_limited` means that synchronous replication restricts requests at all. They then need `is_open` and the
+    // lease.
     admission.is_limited = holds_replies || (is_master && server.config.sync_replication);
     admission.is_open = is_open;
     admission.lacks_replicas = admission.is_limited && lacks_replicas && is_settled;
@@ -513,6 +523,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     if !is_master {
         sync.admission.refusal = None;
     }
+    // Retry the postponed requests even if this master is still blocked: each one runs, is refused, or waits again.
     if sync.admission.has_postponed {
         sync.admission.has_postponed = false;
         wake::resume_paused(server);
@@ -574,7 +585,7 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
 /// of no such set, it has lost its state file, and serves no requests until the voters reply.
 ///
 /// # Errors
-/// If this server belongs to another shard.
+/// Unless `shard` is this server's shard. A master that has lost its state file therefore also replies with the error.
 pub fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
     if server.sync_replication.as_ref().is_some_and(|sync| sync.stored.shard.as_bytes() == shard) {
         return Ok(());
@@ -638,6 +649,7 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
         let is_from_this_turn = contact.heard_at >= cx.now.mono;
         is_from_this_turn && Some(contact.sponsor.promised) == sync.proposer.term()
     });
+    // `refusal` is set once requests have waited too long.
     let is_taking_over = !sync.admission.is_open && sync.admission.refusal.is_none();
     if may_sync {
         Ok(())

@@ -35,7 +35,7 @@ use crate::dispatch::unsynced;
 /// The interval of steps on a node that only votes.
 const VOTER_STEP_US: u64 = 1_000_000;
 
-/// Is a step due?
+/// Whether `step` must run, because its timer has expired or a write of the state file has completed.
 #[inline]
 pub fn is_due(server: &Server) -> bool {
     server
@@ -55,6 +55,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
+    // On a node that takes part, such a gap between two steps means that its own event loop was blocked.
     let was_blocked = now.since(sync.timers.stepped_at) > 3 * HEARTBEAT_US;
     sync.timers.stepped_at = now;
     if was_blocked {
@@ -75,6 +76,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         voting::report_to_cluster(&mut SyncContext::of(server), now);
     }
     voting::forget_orphans(&mut SyncContext::of(server), now);
+    // Messages queued in this step are sent now if their register is on disk already, and otherwise after this save.
     state_file::save_if_needed(server.sync_replication.as_deref_mut());
     voting::send_saved(server, now);
 }
@@ -133,7 +135,8 @@ pub(crate) fn update_write_restrictions(server: &mut Server) {
     master::update_admission(server, now);
 }
 
-/// Makes this master, or this replica once it is promoted, the only member of its shard's in-sync set.
+/// Requests a forced takeover: a later step makes this master, or this replica once it is promoted, the only member of
+/// its shard's in-sync set. Does nothing if the shard has no such set.
 pub fn force(sync: Option<&mut SyncReplication>) {
     let Some(sync) = sync.filter(|sync| sync.record().is_some()) else { return };
     log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");

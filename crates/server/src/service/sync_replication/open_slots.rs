@@ -135,7 +135,8 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     }
 }
 
-/// Advances the wait of one client. Returns whether the client is still waiting.
+/// Advances the wait of one client, and returns whether to keep it. If the slot has no owner, the wait is dropped but
+/// the client stays blocked.
 fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool {
     let blocked = server.clients.get(wait.client).and_then(|client| client.blocked.as_ref());
     let is_waiting = blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotNotTransferred);

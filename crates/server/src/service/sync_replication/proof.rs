@@ -38,7 +38,8 @@ pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
     is_always(config) && aof.state == AofState::On
 }
 
-/// Would the state file still be correct after a restart, if this node acknowledged a write now?
+/// Whether this node may acknowledge a write now. The state file must still be correct after a restart, and nodes.conf
+/// must contain the latest migrating and importing states of the slots.
 pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
     let Some(sync) = sync else { return false };
     // Any of the listed versions may be found after a crash, so each must match what this node does now.
@@ -82,6 +83,7 @@ pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
     let is_aof_idle = !aof.unsynced && aof.syncing_since.is_none();
     let is_all_fsynced = is_aof_idle && aof.is_released(pending.epoch, cx.propagation.ended_epoch());
     let is_mark_fsynced = aof.released >= pending.epoch || is_all_fsynced;
+    // `Trust::Good` means that no failure to write or fsync the AOF is unresolved.
     if is_mark_fsynced && aof.trust == Trust::Good {
         sync.saving.next_mark = None;
         sync.saving.marked_at = now;
@@ -109,7 +111,7 @@ fn base_seq(manifest: &Manifest) -> u64 {
     manifest.base.as_ref().map_or(0, |base| base.seq)
 }
 
-/// The proof for the data files written at shutdown.
+/// The proof for the data files written at shutdown. `has_saved` means that the shutdown has saved the RDB file.
 pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof> {
     if cx.config.appendonly {
         return mark(&cx.persistence.aof).map(Proof::AofClosed);

@@ -51,6 +51,7 @@ pub fn handle_psync(
         return None;
     }
     let has_members_data = offset.is_some_and(|offset| cx.replication.includes(replid, offset));
+    // If a replicated command has failed here, this node may lack a write that its offset includes.
     if cx.replication.has_failed_command || !has_members_data {
         if now < sync.timers.copy_at {
             return None;
@@ -88,7 +89,8 @@ fn postpone(sync: Option<&mut SyncReplication>, until: MonoTime) {
 /// master.
 pub(super) fn poll_sponsor(cx: &mut SyncContext<'_>, now: MonoTime) -> Option<Sponsor> {
     // Postpone recovery if the set has members besides this master's former copy and the sponsor, because one of them
-    // may be promotable.
+    // may be promotable. The deadline stops advancing once the voters have shown this master to be outside the set, so
+    // such a member has `MEMBER_SILENCE_US` from then to ask for a sync.
     let has_other_members = cx.sync_replication.as_ref()?.record()?.members.len() > 2;
     if has_other_members && !voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug) {
         postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
@@ -134,12 +136,13 @@ pub(super) fn sponsored_slots(
 fn slots_checksum(cluster: Option<&Cluster>) -> u64 {
     let Some(cluster) = cluster else { return 0 };
     let nodes = cluster.nodes();
+    // On a master, `my_master` is the node itself.
     let master = nodes.my_master().and_then(|key| nodes.get(key));
     master.map_or(0, |master| crc64(0, master.slots.as_bytes()))
 }
 
 /// Whether this client is a master that recovers from this member. If so, it may sync even though this replica's own
-/// link is down.
+/// link is down. Admitting it also marks this replica's data as belonging to its current replication history.
 pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
     let Some(sync) = cx.sync_replication.as_deref() else { return false };
     let Some(requester) = cx.replication.replicas.get(client.0) else { return false };

@@ -58,6 +58,7 @@ pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
     }
     let sync = cx.sync_replication.as_deref()?;
     let record = sync.record()?;
+    // A quorum must have answered both recently (`has_heard`) and since this replica began to ask (`has_surveyed`).
     let is_recent = sync.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
     let has_quorum_contact = is_recent && sync.proposer.has_surveyed(record);
     if !has_master_contact(cx, now) && !has_quorum_contact {
@@ -67,7 +68,8 @@ pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
 }
 
 /// The capability with which this replica offers to take part in synchronous replication, regardless of its own
-/// `sync-replication` setting.
+/// `sync-replication` setting. Without an in-sync record it holds only `stream_token`, by which the acknowledgement
+/// link later names its replication link.
 pub(crate) fn introduction(
     sync_replication: Option<&SyncReplication>,
     cluster: Option<&Cluster>,
@@ -86,6 +88,7 @@ pub(crate) fn introduction(
         copy: stored.copy,
         promised: stored.own().promised,
         is_eligible,
+        // This is a checksum of the shard's slots, present only if a master may recover from this replica.
         sponsored_slots: recovery::sponsored_slots(sync_replication, cluster, debug),
     }
 }
@@ -143,6 +146,7 @@ pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
 pub(crate) fn discard_copy(cx: &mut SyncContext<'_>) {
     cx.replication.has_failed_command = false;
     leave_set(cx);
+    // A recovering master copies the data of a member of its own set, so it stays in its shard.
     let may_change_shard = cx.cluster.is_none() && !cx.replication.is_recovering();
     if may_change_shard && let Some(sync) = cx.sync_replication.as_deref_mut() {
         // Switch to a new random shard ID, because the new data may come from a master without an in-sync set. A master

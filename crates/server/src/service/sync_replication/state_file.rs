@@ -36,7 +36,8 @@ impl Saving {
     }
 }
 
-/// Reads the file that an earlier process has left. Called before the data files are loaded.
+/// Reads the file that an earlier process has left. Called before the data files are loaded. This node leaves the
+/// in-sync set unless the file's proof shows that the data files hold every acknowledged write.
 ///
 /// # Errors
 /// If the file cannot be read or understood.
@@ -55,6 +56,7 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
     };
     let claim = claim_of(&stored);
     let is_proven = stored.proof.as_ref().is_some_and(|proof| proof::holds(server, proof));
+    // `keeps` is always true outside the simulator.
     if !is_proven && server.keeps(Rule::ProveData) {
         if stored.own().active().is_some_and(|record| record.has_member(stored.copy)) {
             log::warning("This node may have lost acknowledged writes in its restart; it has left the in-sync set");
@@ -98,6 +100,7 @@ fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Resu
         marked_at: now,
     };
     *cx.sync_replication = Some(Box::new(SyncReplication {
+        // The previous process may have granted a lease, which `after_restart` waits out.
         follower: if stored.own().active().is_some() { Follower::after_restart(now) } else { Follower::default() },
         stored,
         saving,
@@ -115,6 +118,7 @@ fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Resu
         sponsor: None,
         failed_source: None,
         is_starting: !cx.persistence.has_started,
+        // This claim remains after a crash, and a recently restored backup of the AOF could satisfy it too.
         may_be_restored: matches!(on_disk, DataClaim::Fsynced(_)),
         has_changed_slots: false,
         awaits_nodes_conf: false,

@@ -18,6 +18,7 @@ const UNANSWERED_US: u64 = 1_000_000;
 /// Updates a master's status, and the error for requests that have waited too long. A master that is down closes the
 /// clients that await a commit.
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
+    // Requests for a slot wait while it changes its owner. `frozen_since` times that wait.
     let is_transferring = slot_transfer::is_pending(server.sync_replication.as_deref());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     if !is_transferring {
@@ -197,7 +198,7 @@ fn replica_status(cx: &SyncContext<'_>, now: MonoTime) -> Status {
     }
 }
 
-/// Sets the status and logs the change. Short waits are not logged, because they are part of normal operation.
+/// Sets the status and logs the change. `State::Waiting` is not logged, because waits are part of normal operation.
 fn set(sync: Option<&mut SyncReplication>, status: Status) {
     let Some(sync) = sync else { return };
     if status.state != State::Waiting && status != sync.logged_status {

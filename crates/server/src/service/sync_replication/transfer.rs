@@ -25,8 +25,8 @@ use crate::service::slot_migration::{MigrationContext, export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
 
-/// Stores another shard's committed record. Returns true if that shard awaits confirmation that this shard has finished
-/// a transfer.
+/// On a leading master, stores another shard's committed record if it is newer and concerns a transfer with this shard.
+/// Returns true if that shard lists such a transfer and this one lists none, so that it needs this shard's record.
 pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, record: Record) -> bool {
     let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let is_in_peer_record = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
@@ -52,6 +52,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
     let mut transfers = record.transfers.clone();
     let record = record.clone();
+    // These names include the entries that are removed below, so that this call does not add them again.
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(&mut SyncContext::of(server));
     forget_dissolved(&mut SyncContext::of(server));
@@ -191,6 +192,7 @@ fn decide_offers(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
         }
         let finished_in = server.sync_replication.as_ref().and_then(|sync| sync.transfers.finishing.get(&offer.name));
         let step = match finished_in {
+            // No atomic import has finished for this offer, so it is taken only if it completes a key-by-key migration.
             None if open_slots::accepts(server, &offer) => TransferStep::Taken(version),
             None => TransferStep::Refused(version),
             Some(epoch) if is_durable(server, *epoch) => TransferStep::Taken(version),
@@ -236,6 +238,7 @@ fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
 }
 
 /// Claims the slots that the committed record assigns to this master, but that it does not own yet on the cluster bus.
+/// Does nothing unless this master has its lease and is in contact with a majority of the masters.
 fn claim_slots(cx: &mut SyncContext<'_>) {
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let Some(cluster) = cx.cluster.as_deref_mut() else { return };
@@ -248,7 +251,8 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
     let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
     let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
     // A former master of this shard still owns the slots that it claimed just before its failover. Their keys are here,
-    // so claim them too.
+    // so claim them too. This happens only while this master is the sole member of the in-sync set, and thus never
+    // while the former master is still a member. `is_voter` means a master that owns slots.
     if record.members.len() == 1 {
         let myself = cluster.nodes().myself();
         let former = cluster
@@ -299,6 +303,7 @@ pub(super) fn send_claims_to_voters(cx: &mut SyncContext<'_>, voters: &[NodeId],
     let Some(committed) = sync.proposer.committed() else { return };
     let Some(sent) = &register.record else { return };
     for transfer in ended_offers(committed, sent) {
+        // One slot identifies the owner, and the message carries all of that owner's slots.
         if let Some(first_slot) = slots_of(transfer).iter().next() {
             cluster.send_owner_of(cx.now, voters, first_slot);
         }

@@ -97,6 +97,7 @@ fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
     if sync.saving.outbox.len() >= OUTBOX_MAX {
         return;
     }
+    // `store` identifies the state file. A node that loses the file, and with it its promises, becomes another voter.
     let from = Voter { name: Voter::name_of(id).to_owned(), store: sync.stored.store };
     let register = sync.stored.registers.get(shard).cloned().unwrap_or_default();
     let message = Message { from, shard: shard.to_owned(), register, kind };
@@ -135,8 +136,8 @@ pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
     send(cx, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
 
-/// Asks the sentinels to fail over this master, as they do for a master that is outside the in-sync set. Returns false
-/// if too few sentinels respond.
+/// Starts this master's wait for a failover at shutdown. After `JOINT_STOP_US`, `request` reports it as outside the
+/// in-sync set, so that the sentinels replace it. Returns false unless a quorum of them has answered recently.
 pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
     let now = cx.now.mono;
     let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
@@ -210,6 +211,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
 /// Sends a message over a sentinel's link, the hello channel or the cluster bus.
 fn transmit(server: &mut Server, to: Recipient, message: &Message, now: MonoTime) {
     match to {
+        // This node is a sentinel, and replies to a server that it monitors.
         Recipient::Instance(instance) => {
             if let Some(sentinel) = &mut server.sentinel {
                 sentinel.send_sync_replication_reply(instance, &message.emit());
@@ -370,6 +372,7 @@ pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, gro
         _ => message.shard.clone(),
     };
     let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
+    // From a master, the sentinel learns whether to replace it, and whether it has undiscovered replicas.
     sentinel.note_request(group, instance, members, is_excluded);
     let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
     report_to_sentinel(cx);
@@ -477,6 +480,7 @@ pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Clust
             !myself.is_voter() || is_newer_master
         };
         let is_rival = |node: &Node| node.is_voter() && node.shard_id == myself.shard_id && outranks(node);
+        // An unconfirmed master may have been replaced without knowing it.
         return !cluster.is_unconfirmed() && !cluster.nodes().iter().any(|(_, node)| is_rival(node));
     }
     let Some(sync) = sync else { return false };
@@ -519,7 +523,8 @@ fn report_to_sentinel(cx: &mut SyncContext<'_>) {
     });
 }
 
-/// Drops the registers of shards that no longer exist, and the replies of nodes that no longer exist.
+/// Drops the registers of shards that have been unknown for `ORPHAN_US`, and the replies of nodes that no longer exist.
+/// On a sentinel, it first reports which masters have an in-sync set.
 pub(super) fn forget_orphans(cx: &mut SyncContext<'_>, now: MonoTime) {
     report_to_sentinel(cx);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };

@@ -45,6 +45,7 @@ pub fn cron(server: &mut Server) {
         return;
     }
     acknowledge_if_due(server);
+    // Stop refusing a master that has lost its data, once the refusal period has expired.
     lost_data::cron(&mut server.replication, server.now.mono);
     connect_ack_link_if_due(&mut ReplicationContext::of(server));
     connect_if_due(server);

@@ -28,7 +28,8 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
-    // Keep the stream's selected database, because the master does not send another SELECT after a partial resync.
+    // Keep the stream's selected database, because the master does not send another SELECT after a partial resync. A
+    // server that started as a master has `restored_db` from its data files.
     let db = server.stream_db().map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
     leave_master(server);
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
@@ -36,6 +37,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     server.replication.master = Some(Box::new(master));
     let is_replica = true;
     server.host.set_replica(is_replica, &server.config);
+    // The first call abandons the former role in the in-sync set, and closes the clients that await a commit.
     sync_replication::update_write_restrictions(server);
     server.update_write_restrictions();
     // Recompute whether writes are propagated and replies are held.
@@ -44,7 +46,8 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
 
 /// Unblocks the clients of a master that becomes a replica. In a cluster, `redirect` replies to those blocked on keys.
 fn end_waits(server: &mut Server, host: &str, port: u16) {
-    // This node may be demoted because its last slot was transferred, so advance that transfer first.
+    // This node may be demoted because its last slot was transferred. A SETSLOT that waits for that transfer must get
+    // its OK before the loop below fails it.
     sync_replication::open_slots::step(server, server.now.mono);
     let redirect = Refusal::to_master(host, port).error().to_string();
     for id in server.clients.ids() {
@@ -77,6 +80,7 @@ pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
 
 /// Follows the configured master. Called at startup, before any data are loaded.
 pub(crate) fn follow_configured(server: &mut Server) {
+    // Delete the temporary snapshot files of killed processes.
     full_sync::remove_leftovers(&mut ReplicationContext::of(server));
     let host = server.config.replicaof.host.display().into_owned();
     let port = server.config.replicaof.port;
@@ -136,7 +140,8 @@ pub fn promote(server: &mut Server) {
     if !server.is_replica() {
         return;
     }
-    // The commands that this turn has applied are in the log already.
+    // Flush the propagated commands while this server is still a replica. They are in the replication log already, and
+    // a master would append them again.
     aof::write_now(server);
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a promotion");
     server.replication.restored_db = None;
@@ -155,6 +160,7 @@ pub fn promote(server: &mut Server) {
     }
     // The data set is complete by definition: this server is the master of its history.
     server.replication.is_incomplete = false;
+    // Keep appending to the log, until no replica has been connected for `repl-backlog-ttl`.
     server.replication.is_active = true;
     server.replication.alone_since = Some(server.now.mono);
     log::notice(&format!(
@@ -175,8 +181,8 @@ pub fn promote(server: &mut Server) {
     aof::follow_directive(server);
 }
 
-/// Deletes all keys of a replica that leaves its shard, including from the AOF. A partial resync from its offset is no
-/// longer allowed.
+/// Turns a replica that leaves its shard into an empty master. Its keys are also deleted from the AOF, and a partial
+/// resync from its offset is no longer allowed.
 pub fn drop_copy(server: &mut Server) {
     disconnect(server);
     import::forget_replicated(&mut MigrationContext::of(server));

@@ -87,6 +87,7 @@ fn apply_stream(server: &mut Server) {
     }
     let start_position = stream.position();
     let propagated = server.propagation.offset();
+    // Until the slice is in the log, the data are ahead of the offset, so the replication position counts as unknown.
     server.replication.is_applying = true;
     let refuses_writes = disk_error.is_some();
     let slice = match execute_slice(server, index, &mut stream, refuses_writes) {
@@ -144,7 +145,8 @@ fn apply_stream(server: &mut Server) {
 }
 
 /// Executes parsed commands as the client at `index`, until none is left or the time slice is over. The time limit does
-/// not interrupt a transaction.
+/// not interrupt a transaction. `stream` withholds a transaction until its EXEC has arrived. With `refuses_writes`, the
+/// slice stops before the first command that may write.
 ///
 /// # Errors
 /// The message to log, if a command has failed and the server must exit.
@@ -229,8 +231,9 @@ fn execute_slice(
     Ok(slice)
 }
 
-/// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The command
-/// is forwarded even if it failed or changed nothing here, so its result does not matter.
+/// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The
+/// command is forwarded even if it failed or changed nothing here, so its result does not matter. A `Feature` is a kind
+/// of write that an older replica would skip.
 fn record_features(server: &mut Server, argv: &[&[u8]], end: ReplOffset) {
     let mut features = server.propagation.take_noted_features();
     if let Some(feature) = Feature::of_write(argv) {
