@@ -56,7 +56,7 @@ impl MigrationContext<'_> {
         }
     }
 
-    /// Sends the output that a migration has queued on a client's connection.
+    /// Schedules a client's queued output for this turn's write step, and enforces its output buffer limit.
     pub(super) fn note_output(&mut self, id: ClientId) {
         let MigrationContext { clients, pending_writes, actions, stats, memory, config, now, .. } = self;
         if let Some(index) = clients.index_of(id) {

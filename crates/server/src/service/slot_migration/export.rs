@@ -86,7 +86,8 @@ pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64>
     Some(number)
 }
 
-/// Authenticates a link and sends its first requests. Returns the number of expected replies.
+/// Authenticates a link and sends its first requests. Returns the number of expected replies. `login` is a user and a
+/// password. Without it, the link uses `masterauth` if that is set.
 pub(crate) fn greet(
     actions: &mut Vec<Action>,
     config: &Config,
@@ -202,6 +203,7 @@ pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<N
 
 /// Registers a new export. From now on, writes to its slots are tracked.
 pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, puller: Option<Puller>) {
+    // Handle earlier flushes now, so that they do not abort the new export.
     follow_flushes(server);
     // The export stores this list reversed, because the scan pops slots from its end.
     let to_walk: Vec<Slot> = about.slots.iter().collect();
@@ -256,6 +258,7 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     };
     let about = &export.about;
     let mut words = import::establish_command(about);
+    // All keys of a pinned database belong to one slot, so the target must pin the same databases.
     let pinned = cx.keyspace.pinned_databases();
     if !pinned.is_empty() {
         words.extend([import::PINNED_OPTION.to_vec(), pinned.to_string().into_bytes()]);
@@ -334,6 +337,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.line.extend_from_slice(bytes);
     let has_sent_functions = server.slot_moves.exports_with_functions.contains(&number);
     let is_tolerated = |reply: &str, due| has_sent_functions && tolerate_refused_functions(reply, due);
+    // This consumes the handshake's replies from `line`. After an error, `replies_due` still counts the failed reply.
     if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, is_tolerated) {
         // The reply to ESTABLISH is the last one, so an error in an earlier reply means that authentication has failed.
         let message = if export.replies_due > 1 {
@@ -376,6 +380,7 @@ fn handle_requests(server: &mut Server, number: u64) {
         Some(export) if is_understood => export.requests = requests,
         // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
+        // The data use features that an older target lacks, so that is reported as the likely cause.
         Some(_) if !server.keyspace.redis_8_12_features().is_empty() => abort(
             server,
             number,
@@ -485,7 +490,7 @@ pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, command
     }
 }
 
-/// The slot that a command changes.
+/// The slot of a write command's first key. None if the command is unknown, is not a write, or has no key.
 pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: DbIndex, argv: &[&[u8]]) -> Option<Slot> {
     let entry = commands.entry(lookup_command(commands, argv).ok()?);
     if !entry.info().flags.has(Flags::WRITE) {
@@ -560,6 +565,7 @@ fn may_delete(server: &Server) -> bool {
 
 /// Whether this export may start or continue its scan now.
 fn may_walk(server: &Server, export: &Export) -> bool {
+    // The scan waits while too much of its output is in flight. The encoder is open until the last slot is scanned.
     let has_room = export.waiting_bytes() + server.keyspace.snapshot_bytes_held() < server.memory.scan_window();
     match export.about.state {
         MoveState::Snapshotting => has_room && export.encoder.as_ref().is_some_and(SlotStream::is_open),
@@ -641,6 +647,7 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
                 export.outbox_bytes += end.len();
                 export.outbox.push_back(end);
                 let is_end_of_keys = true;
+                // This does nothing unless the target is a puller.
                 export_redis::flush(cx, number, is_end_of_keys);
                 break;
             }
@@ -704,6 +711,7 @@ fn may_pause(server: &Server) -> bool {
     // simultaneously would claim them with the same epoch.
     let has_other_transfer =
         server.slot_moves.is_taking_over() || slot_transfer::is_pending(server.sync_replication.as_deref());
+    // A parked script is suspended between time slices, and may still write. `prevent_pause` is a switch for tests.
     let is_script_parked = server.scripting.parked.is_some();
     !server.slot_moves.prevent_pause && !is_script_parked && !has_other_transfer && !is_failing_over(server)
 }
@@ -793,7 +801,7 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     matching_count
 }
 
-/// Aborts the migrations that still accept writes. A paused migration does not grow, and its target may already own the
+/// Aborts the exports that still accept writes. A paused export does not grow, and its target may already own the
 /// slots.
 pub fn abort_for_memory(server: &mut Server) {
     let growing = server.slot_moves.exports.iter().filter(|(_, export)| export.paused_at.is_none());
@@ -811,6 +819,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     for number in finished.map(|(number, _)| *number).collect::<Vec<_>>() {
         finish_without_slots(server, number);
     }
+    // Schedule a step of synchronous replication, because the loss may complete an offer in the in-sync record.
     if let Some(sync) = &mut server.sync_replication {
         sync.wake();
     }
@@ -920,7 +929,7 @@ fn is_role_uncertain(server: &Server) -> bool {
         || server.cluster.as_ref().is_some_and(|cluster| cluster.is_unconfirmed())
 }
 
-/// Finds keys that a former master of this shard had not yet deleted.
+/// Finds the leftover keys that a former master of this shard had not yet deleted, and schedules their deletion.
 pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, cluster: Option<&Cluster>) {
     let Some(cluster) = cluster else { return };
     for slot in Slot::all() {
@@ -939,7 +948,8 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
     }
 }
 
-/// Deletes all remaining leftover keys immediately, because their slots may be migrated back.
+/// Deletes all remaining leftover keys immediately, because their slots may be migrated back. A fenced master deletes
+/// nothing, and keys that a slot transfer may need are kept.
 pub fn end_leftovers(server: &mut Server) {
     if server.slot_moves.has_leftovers {
         delete_leftovers(server, u64::MAX);

@@ -82,6 +82,7 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
     let myself = nodes.myself().id;
     let is_import = false;
     let mut about = export::describe(&mut server.rng, server.now, is_import, slots, myself, target);
+    // A task name has the format of a node ID. With any other name, the export keeps its random one.
     if let Some(task) = NodeId::parse(task) {
         about.name = task.to_string();
     }
@@ -131,7 +132,8 @@ fn number_of(slot_moves: &SlotMigrations, client: ClientId) -> Option<u64> {
     exports.find(|(_, export)| export.puller.as_ref().is_some_and(uses_client)).map(|(number, _)| *number)
 }
 
-/// `CLUSTER SYNCSLOTS ACK state offset`: the target has all keys.
+/// `CLUSTER SYNCSLOTS ACK state offset`: the target has all keys. The first ACK after the snapshot serves as the
+/// request to pause writes. The arguments are not used.
 pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId) {
     let Some(number) = number_of(slot_moves, client) else { return };
     let Some(export) = slot_moves.exports.get_mut(&number) else { return };
@@ -156,6 +158,7 @@ pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
 /// snapshot, and both connections once the target may have claimed the slots. Otherwise returns the export to abort.
 pub(crate) fn client_gone(slot_moves: &mut SlotMigrations, client: ClientId) -> Option<u64> {
     slot_moves.pullers.remove(&client);
+    // After the whole snapshot, `flush` has cleared `keys`, so that connection matches no export.
     let number = number_of(slot_moves, client)?;
     let export = slot_moves.exports.get(&number)?;
     if export.about.state == MoveState::Granted { None } else { Some(number) }
@@ -194,7 +197,8 @@ pub(crate) fn close(cx: &mut MigrationContext<'_>, puller: &Puller) {
     }
 }
 
-/// Authenticates the client as an internal connection from another cluster node.
+/// Authenticates the client as an internal connection from another cluster node. The flag `SLOT_TARGET` restricts it to
+/// the commands that `migration_gates::admits` allows.
 ///
 /// # Errors
 /// If `secret` is not a cluster bus secret.

@@ -95,6 +95,7 @@ impl Proposal {
             at += 2;
             match word.to_ascii_uppercase().as_slice() {
                 b"SOURCE" if source.is_none() => source = Some(NodeId::parse(value).ok_or(CommandError::Syntax)?),
+                // A migration's name has the format of a node ID.
                 b"NAME" if name.is_none() => name = Some(NodeId::parse(value).ok_or(CommandError::Syntax)?),
                 b"SLOTSRANGE" if slots.is_none() => slots = Some(read_ranges(argv, &mut at)?),
                 _ => return Err(CommandError::Syntax),
@@ -162,7 +163,8 @@ pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
     }
 }
 
-/// Compares the pinned databases of an ESTABLISH request with this node's. Returns the request without that option.
+/// Compares the pinned databases of an ESTABLISH request with this node's. Returns the request without that option. All
+/// keys of a pinned database belong to one slot, whatever their names.
 ///
 /// # Errors
 /// If they differ: the two nodes would disagree about the keys in the slots.
@@ -180,7 +182,7 @@ pub fn check_pinned<'a, 'b>(own: PinnedDatabases, argv: &'a [&'b [u8]]) -> Resul
     Ok(request)
 }
 
-/// Handles a source's request to start an import.
+/// Handles a source's request to start an import. From then on, the client's commands are passed to `take`.
 ///
 /// # Errors
 /// If the slots cannot be imported from that source now.
@@ -339,6 +341,7 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
         (b"ACK", _) => {}
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if import.loaded.is_none() => {
             import.loaded = Some((now, offset));
+            // Request acknowledgements from this node's replicas, for `is_replicated`.
             cx.replication.wants_ack = true;
         }
         (b"PAUSED", MoveState::AwaitingPause) if import.complete.is_none() => {
@@ -354,7 +357,7 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 }
 
 /// Whether the replicas have acknowledged the propagation offset `offset`. The acknowledgement was requested at
-/// `since`.
+/// `since`. Only online replicas that the cluster has not flagged as failed count.
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
     let online = server.working_replicas().count();
     let offset = server.replication.offset_of(offset);
@@ -376,7 +379,8 @@ fn has_electable_replica(server: &Server) -> bool {
 }
 
 /// Asks each source to pause writes once the replicas have its snapshot, so that no writer waits while a replica
-/// catches up.
+/// catches up. After `CATCH_UP_US_MAX` it asks anyway, unless no replica is online although one could be elected. The
+/// import then waits for a full sync in progress, or is aborted.
 pub(crate) fn ask_for_pause(server: &mut Server) {
     let is_due =
         |(since, offset)| is_replicated(server, offset, since) || server.now.mono.since(since) >= CATCH_UP_US_MAX;
@@ -400,7 +404,8 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
 }
 
 /// Requests ownership of slots whose keys have all arrived and are as durable as the writes that the source
-/// acknowledged: on disk with `appendfsync always`, and on the replicas that are in sync.
+/// acknowledged: on disk with `appendfsync always`, and on the replicas that are in sync. Aborts the import if this
+/// master is failing over, or cannot ask within twice `LAG_US_MAX`.
 pub(crate) fn ask_when_safe(server: &mut Server) {
     let waiting = server.slot_moves.imports.iter().filter(|(_, import)| import.about.state == MoveState::AwaitingPause);
     let waiting: Vec<u64> = waiting.map(|(number, _)| *number).collect();
@@ -429,6 +434,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
 fn request_ownership(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = cx.now.unix().0;
+    // `claim` measures the pause from `asked_at`. For a Redis source, `import_redis` has already set it with an ACK.
     import.asked_at.get_or_insert(cx.now.mono);
     if import.fetch.is_some() {
         // A Redis source grants the slots implicitly by ending its stream.
@@ -440,12 +446,14 @@ fn request_ownership(cx: &mut MigrationContext<'_>, number: u64) {
     }
 }
 
-/// Applies the functions or index definitions that a Redis source sends with its keys.
+/// Applies and propagates the functions or index definitions that a source sends with its keys. `kind` names them in
+/// the log.
 fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     server.keyspace.policy.on_due = OnDue::Ignore;
     let result = call::replay(server, index, id, argv, &[]);
+    // This restores the expiry policy that was overridden above.
     server.update_write_restrictions();
     // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = result {
@@ -489,6 +497,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
     let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
     let result = execute(server, index, number, id, argv);
     server.keyspace.policy.replays_redis_8_json = before;
+    // This restores the expiry policy that was overridden above.
     server.update_write_restrictions();
     if server.propagation.enabled {
         let has_changed = server.keyspace.dirty != dirty && result.is_ok();
@@ -535,6 +544,7 @@ fn execute(
     let result = call::replay(server, index, id, argv, &[]);
     server.keyspace.events.notify_flags = notify_flags;
     server.keyspace.exchange_arrival(number);
+    // Compress inline if the command has grown a full queue, so that the import cannot outpace compression.
     compression::throttle_to_compression(&mut server.keyspace, &*server.host, queued);
     server.keyspace.events.vanished.truncate(vanished);
     result
@@ -556,6 +566,7 @@ pub(crate) fn replay(
     {
         return execute(server, index, number, id, argv);
     }
+    // `UNLINK_MOVED` is UNLINK in a special letter case, which a master uses for the keys of slots that it has lost.
     if argv.first() == Some(&deliver::UNLINK_MOVED) {
         // The key has moved to another node, so its deletion causes no keyspace notification.
         let earlier = server.keyspace.events.notifications.len();
@@ -682,6 +693,7 @@ pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveStat
 /// Deletes the keys of a failed import on Redis replicas, which store them as ordinary keys and have no other way to
 /// learn of the failure.
 fn undo_at_replicas_of_redis(cx: &mut MigrationContext<'_>, number: u64) {
+    // Valkey announces a version, and Redis does not.
     let is_redis = |replica: &Replica| !replica.capa_russet && replica.version.is_none();
     let has_redis_replica = cx.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
     if !has_redis_replica || !cx.propagation.enabled {

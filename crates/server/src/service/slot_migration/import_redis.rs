@@ -121,7 +121,8 @@ fn send(number: u64, bytes: Vec<u8>) -> Action {
     Action::Send { link: link(number), bytes }
 }
 
-/// Handles replies and commands received on a link.
+/// Advances the handshake of the link numbered `from`, and buffers the commands that follow it for `work`. An error
+/// reply or an exceeded buffer limit aborts the import.
 pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u8]) {
     let Some(number) = number_of(cx.slot_moves, from) else { return };
     let now = cx.now.mono;
@@ -236,7 +237,8 @@ pub(crate) fn has_more(server: &Server) -> bool {
     })
 }
 
-/// Executes received commands for one time slice.
+/// Executes each import's received commands for one time slice, and sends an ACK if one is due. Aborts an import whose
+/// snapshot link has closed before the end of the snapshot.
 pub(crate) fn work(server: &mut Server) {
     let fetches = server.slot_moves.imports.iter().filter(|(_, import)| import.fetch.is_some());
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -323,6 +325,7 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
     // The source pauses writes no earlier than when it reads the previous ACK, so the pause is measured from that ACK.
+    // `import::claim` aborts the import if `asked_at` is so old that the source may have resumed writes.
     let previous_ack_at = fetch.told_at.unwrap_or(now);
     import.asked_at = Some(previous_ack_at);
     fetch.told_at = Some(now);
@@ -356,7 +359,8 @@ pub(crate) fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word:
     }
 }
 
-/// Closes the links to the source. After a failure the source keeps its slots, and is sent the reason.
+/// Closes the links to the source, and removes the import's pseudo-client. After a failure the source keeps its slots,
+/// and is sent the reason.
 pub(crate) fn close_links(
     clients: &mut Clients,
     actions: &mut Vec<Action>,

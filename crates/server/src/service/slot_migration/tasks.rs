@@ -103,6 +103,7 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
 }
 
 /// Reads the source's replies to a pull, and fails the attempt on an error. Any other link is passed to `import_redis`.
+/// After successful replies the pull remains, until the source's ESTABLISH starts the import.
 pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &[u8]) {
     let Some(pull) = cx.slot_moves.pulls.get_mut(&number) else {
         import_redis::link_received(cx, number, bytes);
@@ -171,7 +172,7 @@ pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), Command
     Ok(())
 }
 
-/// Times out requests to unresponsive sources, and retries failed tasks.
+/// Times out requests to unresponsive sources, and retries or cancels at most one failed task.
 pub(crate) fn cron(server: &mut Server) {
     let now = server.now.mono;
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
@@ -219,6 +220,8 @@ fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Op
     let failed = cx.slot_moves.ended.remove(at)?;
     let is_import = true;
     let mut about = export::describe(cx.rng, cx.now, is_import, failed.slots, failed.source, failed.target);
+    // The retry keeps the task's name. Once the source has started an attempt, that is in `task`, and `name` is the
+    // source's name for the migration.
     about.name = if failed.task.is_empty() { failed.name } else { failed.task };
     about.retries = failed.retries.map(|retries| retries + 1);
     Some((about, source))
