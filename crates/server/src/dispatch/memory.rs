@@ -147,6 +147,7 @@ pub(super) fn is_within_limit(eviction: &Eviction) -> bool {
 /// Would the memory gates pass any request, and evict nothing?
 #[inline]
 pub(super) fn admits_all(server: &Server) -> bool {
+    // `is_gated` is false if the data have no limit and no writes are being delayed.
     if !server.memory.is_gated {
         return true;
     }
@@ -412,7 +413,8 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
 }
 
 /// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
-/// Returns false if nothing was evicted.
+/// Returns false if nothing was evicted. The lease table holds the cache leases, stale copies and absent markers of
+/// keys. Dropping a record is always safe.
 #[inline]
 fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usize) -> bool {
     let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
@@ -624,7 +626,8 @@ pub fn evict_clients(server: &mut Server) {
     }
 }
 
-/// Brings the sum of client memory up to date with one client.
+/// Brings the sum of client memory up to date with one client. Also recomputes the client's working memory, so it must
+/// not be called while the client's requests execute.
 pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: ClientIndex) {
     clients.recount(index);
     // `detached_bytes` is the output that an I/O thread is sending. Its `borrowed` part only refers to the values of
