@@ -141,7 +141,8 @@ fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
     is_volatile && server.replication.replicas.attached().any(|(_, replica)| is_syncing_cluster_node(replica))
 }
 
-/// Pauses writes until the replicas have acknowledged everything written so far.
+/// Pauses writes until the server exits or the shutdown is cancelled, and asks the replicas to acknowledge everything
+/// written so far.
 fn hold_writes(server: &mut Server) {
     log::notice("Waiting for replicas before shutting down.");
     let no_deadline = MonoTime(u64::MAX);
@@ -165,7 +166,7 @@ fn can_wait(server: &Server) -> bool {
 
 /// Appends this turn's writes to the replication log, so that `has_lagging` counts them.
 fn log_pending_writes(server: &mut Server) {
-    // A parked script has no writes to append. The wait begins only while no script is parked, and it pauses writes.
+    // A parked script's changes so far must not be propagated without its remaining ones.
     if server.scripting.parked.is_none() {
         // This feeds the replication log too, even if the AOF is disabled.
         aof::write_now(server);
@@ -199,6 +200,7 @@ pub fn resume(server: &mut Server) {
             false
         }
         HandOver::Asked => !poll_failover(server),
+        // This `until` is the end of `shutdown-linger`. The outer one is the end of `shutdown-timeout`.
         HandOver::Done(until) => has_lingered(server, until),
         HandOver::None => {
             log_pending_writes(server);
@@ -256,6 +258,7 @@ fn linger_us(server: &Server) -> u64 {
 /// gives them no such information.
 fn has_lingered(server: &Server, until: MonoTime) -> bool {
     let now = server.now.mono;
+    // `PEER` marks another server, and `awaits_exit` a client that is blocked in SHUTDOWN.
     let is_application =
         |client: &Client| !client.flags.has(ClientFlags::PEER) && !client.is_sentinel() && !client.awaits_exit();
     if now >= until {
@@ -276,6 +279,7 @@ pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
 
 /// SHUTDOWN ABORT. False if no shutdown is in progress.
 pub fn abort(server: &mut Server) -> bool {
+    // `shutdown_asap` is a shutdown that a signal has requested and cron has not started yet.
     if server.shutdown_asap.is_none() && server.shutdown_wait.is_none() {
         return false;
     }
@@ -285,7 +289,7 @@ pub fn abort(server: &mut Server) -> bool {
     true
 }
 
-/// Cancels the shutdown: the clients that requested it get an error, and writes resume.
+/// Cancels the shutdown: the clients that requested it get an error, and the shutdown's write pause ends.
 fn cancel_shutdown(server: &mut Server) {
     server.shutdown_wait = None;
     // A background thread may answer other servers' pings again.
@@ -293,7 +297,8 @@ fn cancel_shutdown(server: &mut Server) {
     server.host.accept_clients(&server.config);
     let now = server.now;
     if let Some(cluster) = &mut server.cluster {
-        // Cancel the graceful failover, if one was started.
+        // Cancel the graceful failover, if one was started. Its own write pause continues if an arbitration must first
+        // decide whether the replica has won.
         cluster.keep_slots(now);
     }
     if let Some(sync) = &mut server.sync_replication {
@@ -313,6 +318,7 @@ fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     report_replica_lag(server);
     let may_exit = prepare(server, request);
     if may_exit {
+        // The reactor exits when it finds this request.
         server.shutdown = Some(request);
         return true;
     }
@@ -449,6 +455,7 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
         log::warning("Error writing the initial AOF, can't exit. SHUTDOWN FORCE exits without it.");
         return false;
     }
+    // Record the AOF's end offset in its manifest, and wait for the AOF's pending disk operations.
     aof::request_end_offset(&mut PersistenceContext::of(server));
     aof::wait_for_background(server);
     // The data files are final now. Record the shutdown, and which files hold the data, for the next start.
@@ -465,6 +472,7 @@ fn complete_aof(server: &mut Server, is_forced: bool) {
     if !is_forced && is_aof_incomplete(server) {
         log::notice("Rewriting the incomplete AOF before exiting.");
         snapshot_queue::wait_until_free(server);
+        // The first `wait_until_free` lets the rewrite begin, and the second runs it to completion.
         if rewrite::begin(server).is_ok() {
             snapshot_queue::wait_until_free(server);
             aof::wait_for_background(server);
@@ -482,7 +490,8 @@ fn wants_final_save(server: &Server, request: ShutdownRequest) -> bool {
     if request.nosave || !has_save_points {
         return false;
     }
-    // Unchanged data must not replace what another server has saved to a shared file meanwhile.
+    // Without a claim on the RDB file, another server may have saved to it meanwhile. Unchanged data must not replace
+    // that save.
     let has_unsaved_changes = server.keyspace.dirty != server.persistence.dirty_saved;
     server.persistence.claims.holds_rdb() || has_unsaved_changes
 }

@@ -30,6 +30,7 @@ pub fn settle(server: &mut Server) {
 /// Begins a save that had to wait for another snapshot or for memory, once it can run.
 fn begin_postponed_save(server: &mut Server) {
     let is_postponed = server.persistence.rdb_waits;
+    // `saves_resume_at` delays the retry of a save that was aborted for lack of memory.
     let is_due = is_postponed && server.now.mono >= server.persistence.saves_resume_at;
     if is_due && snapshot::is_free(server) {
         server.persistence.rdb_waits = false;
@@ -61,10 +62,11 @@ fn begin_scheduled_save(server: &mut Server) {
     }
 }
 
-/// Saves the RDB file after the running snapshot, while all clients wait (SAVE, DEBUG RELOAD, SHUTDOWN).
+/// Saves the RDB file while all clients wait (SAVE, DEBUG RELOAD, SHUTDOWN). A running snapshot of another kind is
+/// completed or aborted first.
 ///
 /// # Errors
-/// If the save fails.
+/// If data are loading, a background save is running, another server has claimed the file, or the save fails.
 pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     if server.persistence.loading.is_some() {
         return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
@@ -76,7 +78,8 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     snapshot::complete_save(&mut PersistenceContext::of(server))
 }
 
-/// Aborts a full sync or an AOF rewrite of data that were flushed, so that `save_now` need not wait for it.
+/// Aborts a full sync or an AOF rewrite of data that were flushed, so that `save_now` need not wait for it. The rewrite
+/// is scheduled again. The caller must route the returned event, which reports the failed full sync.
 #[must_use]
 pub(crate) fn abort_obsolete(cx: &mut PersistenceContext<'_>) -> Option<super::event::Event> {
     // A rewrite with a temporary incremental file is not aborted, because the AOF or a backup depends on it.
@@ -93,7 +96,8 @@ pub(super) fn wait_until_free(server: &mut Server) {
     while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {
         commit::route(server, Some(event));
     }
-    // The scan of an aborted snapshot must still run to its end. After that, its writer must release the copies.
+    // The scan of an aborted snapshot must still run to its end. After that, its writer thread must release the data
+    // that the scan has copied for it, because `is_free` limits that memory too.
     while server.persistence.running.is_none() && !snapshot::is_free(server) {
         let step = server.keyspace.snapshot_step();
         if step == SnapshotStep::Done {

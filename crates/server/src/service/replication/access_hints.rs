@@ -30,7 +30,7 @@ struct ReadyReplica {
     served_at: MonoTime,
 }
 
-/// Sends the next batch to the replica that has waited longest.
+/// Sends the next batch to the replica that has waited longest, and requests missing acknowledgement links.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let end = server.replication.log.end();
@@ -79,7 +79,7 @@ pub fn handle_ack(server: &mut Server, link: ClientId) {
     }
 }
 
-/// Has the replica with this client ID received the access bits of all keys, if it is to get any?
+/// Whether the replica with this client ID has been sent the access bits of all keys. Also true if it is to get none.
 pub fn have_arrived(server: &Server, id: u64, replica: &Replica) -> bool {
     if !is_wanted(server) || !takes_hints(replica) {
         return true;
@@ -97,7 +97,7 @@ pub(super) fn receive(server: &mut Server, link: LinkId, batch: &[u8]) {
     server.actions.push(Action::Send { link, bytes });
 }
 
-/// Is this a master that evicts by access bits?
+/// Is this a master that has hints enabled and evicts by access bits, such as a key's LRU time or LFU counter?
 fn is_wanted(server: &Server) -> bool {
     let reads_bits = |order| !matches!(order, VictimOrder::Random | VictimOrder::Ttl);
     !server.is_replica()

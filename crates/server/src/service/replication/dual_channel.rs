@@ -36,6 +36,7 @@ pub(crate) fn offer(cx: &mut ReplicationContext<'_>, client: u64) -> Option<Stri
     let uses_redis_protocol = config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet;
     let uses_valkey_protocol = config.dual_channel_replication_enabled && replica.capa_dual_channel;
     let has_common_protocol = uses_redis_protocol || uses_valkey_protocol;
+    // `Channel::Both` is an ordinary connection, which is not yet one half of a dual-channel sync.
     let can_split = replica.channel == Channel::Both && !replica.rdb_only && replica.capa_eof;
     if !config.repl_diskless_sync || !can_split || !has_common_protocol {
         return None;
@@ -81,6 +82,7 @@ pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64
     if is_known {
         let replica = replication.replicas.of(client, cx.now.mono);
         replica.channel = Channel::Stream;
+        // The next PSYNC on this connection takes `joins`, and releases the `Place` of that snapshot.
         replica.joins = Some(snapshot);
     }
     is_known
@@ -91,7 +93,8 @@ fn stream_request_deadline(cx: &ReplicationContext<'_>) -> MonoTime {
     cx.now.mono.plus_us(cx.config.repl_timeout.max(1) as u64 * SECOND_US)
 }
 
-/// The line, if any, that precedes the snapshot on this connection.
+/// The line, if any, that precedes the snapshot on this connection. An ordinary SYNC (`uses_sync`) gets none, unlike
+/// PSYNC and the SYNC of Valkey's second connection.
 pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: ReplOffset) -> Option<String> {
     if !replica.uses_sync {
         Some(format!("+FULLRESYNC {replid} {offset}\r\n"))

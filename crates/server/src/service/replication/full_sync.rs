@@ -77,6 +77,7 @@ impl SnapshotSource {
     /// Validates the whole file in a dry run if the master may use value types that this server lacks. A Russet master
     /// never does.
     fn check(&mut self, head: &Head) -> Result<(), LoadError> {
+        // Only a Russet master writes this field, and it does so even if it started with data.
         let is_russet = head.aux.iter().any(|(name, _)| name == BEGAN_EMPTY.as_bytes());
         let Some(mut loader) = self.dry_run.take() else { return Ok(()) };
         if is_russet {
@@ -233,6 +234,7 @@ pub(crate) fn feed_snapshot(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u
             };
             match bytes {
                 Some(bytes) => file.append(bytes, &queue),
+                // The file is fsynced only if it will be kept.
                 None => file.finish(is_kept, &queue),
             }
         }
@@ -252,6 +254,7 @@ pub(crate) fn load_if_written(server: &mut Server) {
     let Some(file) = incoming.and_then(Incoming::file_mut) else { return };
     match file.is_written() {
         Ok(is_written) => {
+            // `is_written` covers only the bytes received so far. `is_to_load` is set at the end of the transfer.
             if is_written && file.is_to_load {
                 file.is_to_load = false;
                 let path = file.path.clone();
@@ -294,11 +297,13 @@ fn load_options(server: &Server) -> LoadOptions {
     LoadOptions { drop_before: None, ..decoder::load_options(server) }
 }
 
-/// Starts loading the snapshot. The old data are kept until its first key is decoded, or until all of it is loaded.
+/// Starts loading the snapshot. The old data are kept until its head is decoded or, with `swapdb`, until all of it is
+/// loaded.
 fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64) {
     let incoming = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref());
     let Some(incoming) = incoming else { return };
-    // Old data of the same history are an earlier state of the new data, so clients may read them during the load.
+    // Old data of the same history are an earlier state of the new data, so with `swapdb` clients may read them during
+    // the load.
     let serves = incoming.replid == server.replication.replid && server.replication.has_history;
     let keeps_old = incoming.keeps_old;
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
@@ -341,6 +346,7 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         close_aof_and_replicas(server);
         flush_dataset(server);
+        // The replication ID and offset no longer describe the dataset, which rules out a partial resync.
         server.replication.has_history = false;
         server.replication.is_incomplete = true;
     }
@@ -411,12 +417,14 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
         replica::disconnect(server);
         return;
     };
+    // With `swapdb`, `replace_old_data` has not closed the AOF or the replicas.
     close_aof_and_replicas(server);
     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
     server.replication.replid.clone_from(&incoming.replid);
     // Clear `replid2`: the new data do not continue any earlier history of this server.
     server.replication.forget_second();
     server.replication.log = Log::at(incoming.offset);
+    // Forget the slot assignments seen in the old stream, because the skipped part of the stream may have revoked them.
     server.propagation.slot_changes.clear();
     if let Some(cluster) = &mut server.cluster {
         cluster.note_full_sync();
@@ -525,6 +533,7 @@ pub(crate) fn remove_leftovers(cx: &mut ReplicationContext<'_>) {
         log::notice(&format!("Removing stale temporary file {}", name.display()));
         let unlinked = disk.unlink(name);
         if let Ok(queue) = master::disk_queue(cx.replication, cx.host) {
+            // Dropping the handle frees the file's blocks, which may be slow.
             queue.push(move || drop(unlinked));
         }
     }

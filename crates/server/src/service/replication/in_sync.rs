@@ -65,7 +65,8 @@ pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
     has_all
 }
 
-/// Reports the state of a replica's link to the cluster. False if the node is unknown.
+/// Reports to the cluster whether any connection of this node keeps up with the stream. A node without a connection is
+/// reported as out of sync. Returns false if the node is unknown, or outside a cluster.
 pub(crate) fn report(cx: &mut ReplicationContext<'_>, node_id: &[u8]) -> bool {
     let keeps_up = cx.replication.replicas.iter().any(|(_, replica)| replica.node_id == node_id && replica.keeps_up);
     let Some(cluster) = &mut cx.cluster else { return false };

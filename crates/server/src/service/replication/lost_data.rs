@@ -92,6 +92,7 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
     let Some(offset) = offset else { return false };
     // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
     let is_beyond_loaded_data = offset.0 as i64 >= cx.replication.second_repl_offset;
+    // `former_master` is set if this node was promoted, and crashed before its first save as a master.
     if cx.persistence.last_run.former_master().is_some() {
         // Compare only the offsets: the replication ID may have changed any number of times since the loaded snapshot
         // was saved, but offsets are continuous.
@@ -100,14 +101,16 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
     // The replication ID changes at a promotion or a restart, so the loaded RDB file may have an older ID than the
     // crashed process last had.
     let is_rdb_from_before_rename = *last_replid != cx.replication.replid2 && !cx.config.appendonly;
-    // A restored backup of the whole directory also looks like a crash, but its RDB file was normally saved
-    // deliberately for that backup.
+    // With `follows_planned_stop`, the replica has restarted too or saw this master shut down, so the older data may be
+    // a deliberately restored backup. A backup of the whole directory looks like a crash, but its RDB file was normally
+    // saved for that backup, and so has the latest ID.
     if offers.follows_planned_stop && !is_rdb_from_before_rename {
         return false;
     }
     if replid == cx.replication.replid2 {
         return is_beyond_loaded_data;
     }
+    // A replica with the crashed process's last ID is ahead of any file that was saved before that ID existed.
     replid == last_replid && is_rdb_from_before_rename
 }
 

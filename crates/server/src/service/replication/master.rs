@@ -86,6 +86,7 @@ pub(crate) fn name_of(replication: &Replication, clients: &Clients, client: u64)
 
 /// PSYNC: the client at `index` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
 /// to send now, after which the caller routes `Event::ReplicaOnline`. Starts the replication log if there is none.
+/// Returns None if the replica must wait for a snapshot: `+FULLRESYNC` is sent when that snapshot begins.
 pub fn begin_stream(
     server: &mut Server,
     index: ClientIndex,
@@ -150,10 +151,12 @@ pub fn begin_stream(
     if let Some(snapshot_client) = snapshot_client {
         replication.places.give_up(&Absent::Snapshot(snapshot_client));
     }
+    // After an offer of Valkey's dual-channel sync, the connection remains an ordinary client until its next PSYNC.
     if replication.replicas.get(client).is_some_and(Replica::is_attached) {
         attach(&mut ReplicationContext::of(server), index);
     }
     if answer.is_some() {
+        // Let synchronous replication send its in-sync record, or request an acknowledgement link, without delay.
         sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
     answer
@@ -174,7 +177,8 @@ fn check_partial_resync(
     Ok(offset)
 }
 
-/// Starts a full sync for a replica that cannot resume from the log. Returns the reply to send now.
+/// Starts a full sync for a replica that cannot resume from the log. Returns the reply that offers a dual-channel sync,
+/// or None if the replica now waits for a snapshot on this connection.
 fn begin_full_sync(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> Option<String> {
     let offered = dual_channel::offer(cx, client);
     if offered.is_none() {
@@ -203,6 +207,7 @@ fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
     }
     let replica = cx.replication.replicas.of(client, cx.now.mono);
     replica.stage = Stage::Waiting;
+    // `repl-diskless-sync-delay` counts from this time.
     replica.ack_at = cx.now.mono;
 }
 
@@ -331,7 +336,8 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
     if result.is_ok() && cx.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
         cx.host.wait_for_jobs_at_most(DISK_WAIT_US);
     }
-    // While spilled replies are being deleted to free the disk, the next turn simply tries again.
+    // `is_claimed` means that clients' spilled replies are being deleted to free disk space. In that case the next turn
+    // simply tries again.
     if let Err(error) = result
         && !cx.replication.disk_budget().is_claimed()
     {
@@ -340,6 +346,7 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
             reason(&error)
         ));
         cx.replication.spill_again_at = cx.now.mono.plus_us(SECOND_US);
+        // Stop retaining the log for disconnected replicas that need more of it than fits in memory.
         let kept_from = cx.replication.log.end().saturating_sub(memory_max as u64);
         spill::forget_lost_replicas(cx.replication, kept_from);
     }
@@ -354,6 +361,8 @@ pub fn wake_replicas(server: &mut Server) {
         spill(&mut ReplicationContext::of(server), memory_max);
     }
     let end = server.replication.log.end();
+    // Only a master requests acknowledgements regularly. Without those requests, only Russet replicas have a send
+    // window.
     let is_master = server.replication.master.is_none();
     for (client, replica) in server.replication.replicas.iter() {
         let has_more = match replica.stage {
@@ -384,6 +393,7 @@ pub fn send_stream(
     let logged = log.end().bytes_since(replica.log_end_seen);
     replica.log_end_seen = log.end();
     let is_streaming = matches!(replica.stage, Stage::Online | Stage::Parallel);
+    // `holds` marks output that is held back until its writes are committed.
     let has_earlier_output = !client.out.is_empty() || !client.holds.is_empty();
     if !is_streaming || has_earlier_output || client.flags.has(ClientFlags::CLOSING) {
         return None;
@@ -458,6 +468,7 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
 /// Copies the log from the replica's cursor to `out`, until `out` holds `FED_MAX` bytes or the send window ends.
 fn copy_stream(log: &Log, replica: &mut Replica, window_end: ReplOffset, out: &mut Output) -> io::Result<()> {
     while out.len() < FED_MAX && replica.cursor < window_end {
+        // `read` returns None while a spilled part is being read from disk into `read_back`. A later call continues.
         let part = log.read(replica.cursor, &mut replica.read_back)?.unwrap_or_default();
         if part.is_empty() {
             break;
@@ -613,6 +624,7 @@ pub fn cron(server: &mut Server) {
     {
         history::expire(server);
     }
+    // Spill files must leave enough disk space for the next save or AOF rewrite.
     let reserved_bytes = spill::snapshot_bytes(server);
     let has_deleted_spill_files = spill::cron(&mut ReplicationContext::of(server), reserved_bytes);
     if has_deleted_spill_files {
@@ -732,7 +744,8 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
         }
     }
     let unspilled_bytes = cx.replication.excess_bytes(cx.config).saturating_sub(EXCESS_MAX);
-    // Connected replicas take priority over the log retained for disconnected replicas.
+    // Connected replicas take priority. The log retained for disconnected replicas is released at half of `STUCK_MAX`,
+    // and a connected replica is dropped only in a run that began without any retained log.
     let had_retained_log = !cx.replication.places.is_empty();
     let is_spill_stuck = unspilled_bytes > STUCK_MAX / 2;
     retention::cron(cx.replication, cx.config, now, is_spill_stuck);
@@ -758,7 +771,8 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     }
 }
 
-/// Frees the log that the most lagging replica needs, because the process is near its memory limit.
+/// Shrinks the log, because the process is near its memory limit. First releases the part that is retained for
+/// disconnected replicas. If more than `EXCESS_MIN` remains beyond the backlog, disconnects the replica that lags most.
 pub fn release_log(cx: &mut ReplicationContext<'_>) {
     if !cx.replication.places.is_empty() {
         spill::forget_lost_replicas(cx.replication, ReplOffset::MAX);

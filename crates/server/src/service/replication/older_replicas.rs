@@ -157,6 +157,7 @@ fn update_known(server: &mut Server) {
         return;
     }
     let mut known = std::mem::take(&mut server.ext_mut().older_replicas.known);
+    // This may drop connected replicas too, but the loop adds them again.
     known.retain(|_, replica| may_return(server, replica));
     let replicas = &server.replication.replicas;
     for (client, replica) in replicas.iter() {

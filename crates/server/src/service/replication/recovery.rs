@@ -53,6 +53,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     replica::promote(server);
     if let Some(sync) = server.sync_replication.as_deref_mut() {
         sync.timers.copy_at = now.plus_us(RETRY_US);
+        // After a failed copy, a blocked master reports itself as down, and names this address in the reason.
         sync.failed_source = if is_complete { None } else { Some(address) };
     }
     // Leave the in-sync set, because the state file's proof of completeness covers only the data from before the copy.

@@ -149,8 +149,8 @@ fn plan_snapshot(server: &Server, waiting: &[&Replica]) -> Option<SnapshotPlan> 
 
 /// Whether the snapshot for these replicas starts without `repl-diskless-sync-delay`.
 fn is_urgent(server: &Server, waiting: &[&Replica]) -> bool {
-    // After an early failover, or if the in-sync set is small, the shard may have no failover candidate until a waiting
-    // replica has synced.
+    // After an early failover (one that followed the master's exit or shutdown), or if the in-sync set is small, the
+    // shard may have no failover candidate until a waiting replica has synced.
     let was_promoted_early = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early());
     let record = server.sync_replication.as_ref().and_then(|sync| sync.record());
     let is_set_small = record.is_some_and(|record| record.members.len() <= 2);
@@ -215,6 +215,7 @@ fn adapt_options(server: &Server, plan: &SnapshotPlan, options: &mut RdbOptions)
     }
     // `Exact` keeps all internal state of module values. `Settled` writes them as Redis would save them.
     options.fidelity = if plan.all_are_russet { Fidelity::Exact } else { Fidelity::Settled };
+    // Valkey would reject a file with vector sets, filters, sketches or indexes, so those are left out.
     options.omits_module_types = requirements.is_valkey;
     // The header lists the slot imports in progress.
     options.arrivals = import::arrivals(server);
@@ -243,6 +244,7 @@ fn begin_transfers(server: &mut Server, plan: &SnapshotPlan) {
         }
         replica.stage = Stage::Snapshot(SnapshotTransfer {
             reader: SpoolReader::default(),
+            // The snapshot is preceded by its length, or else delimited by the EOF mark.
             by_length: !server.config.repl_diskless_sync || !replica.capa_eof,
             has_begun: false,
             // The bytes sent so far and the time of that progress serve to detect a stalled transfer.
@@ -281,7 +283,8 @@ fn has_valkey_9(replica: &Replica) -> bool {
     replica.version.is_some_and(|version| version >= [9, 0, 0])
 }
 
-/// The oldest RDB format that can hold the data and that the replica is certain to read.
+/// The RDB format for this replica. Russet, Redis 8 and Valkey 9 get their native format. Any other replica gets that
+/// of Redis 7.0 if the data fit it, and otherwise the current Redis format, which it may be unable to load.
 fn form_for(replica: &Replica, exceeds_redis_7_0: bool) -> Form {
     let supports_rdb_channel = replica.capa_rdb_channel || matches!(replica.channel, Channel::Snapshot(_));
     let is_redis_8 = supports_rdb_channel && replica.version.is_none();
@@ -342,7 +345,7 @@ pub(crate) fn snapshot_ended(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd)
     }
 }
 
-/// Aborts the snapshot if no replica is receiving it any more.
+/// Frees the spool once no replica is receiving the snapshot, and aborts the snapshot job if it is still running.
 pub(super) fn abort_unused_snapshot(cx: &mut ReplicationContext<'_>) {
     if cx.sharing.is_some() && receivers(cx.replication).next().is_none() {
         *cx.sharing = None;
@@ -354,7 +357,8 @@ pub(super) fn abort_unused_snapshot(cx: &mut ReplicationContext<'_>) {
     }
 }
 
-/// Disconnects the replicas that are receiving a snapshot, after all data were flushed. They request a new snapshot.
+/// Disconnects the replicas that are receiving a snapshot, after all data were flushed. They request a new snapshot. If
+/// the snapshot job has already finished, the transfers continue.
 pub fn drop_snapshot(cx: &mut ReplicationContext<'_>) {
     if cx.persistence.is_running(Purpose::Replicas) {
         disconnect_receivers(cx);

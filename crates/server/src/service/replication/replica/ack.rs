@@ -49,7 +49,8 @@ pub fn acknowledge_sync(cx: &mut ReplicationContext<'_>, ack: Ack) {
 /// Sends `REPLCONF ACK offset [FACK fsynced-offset] [SYNC ack]`, if the link to the master is up.
 pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {
     let Some(master) = cx.replication.master.as_mut().filter(|master| master.is_up()) else { return };
-    // Choose between the acknowledgement link and the stream's link.
+    // Use the acknowledgement link if it is ready, and otherwise the stream's link. Just after the acknowledgement link
+    // has closed, nothing is sent, because the master may have died (see `connect_ack_link_if_due`).
     let Some(link) = master.ack_link.route(cx.now.mono, master.link) else { return };
     debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");
     master.acked_offset = offset;

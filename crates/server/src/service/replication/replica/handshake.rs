@@ -11,6 +11,8 @@ use crate::service::sync_replication;
 /// Collects everything that this replica sends in its handshake: credentials, address, capabilities, and the arguments
 /// of PSYNC.
 pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
+    // The offers state how this replica reacts to a master that has lost data. `is_recovering` means that this server
+    // is itself a restarted master, which copies its data back from a member of its in-sync set.
     let offers = lost_data::offers(cx);
     let config = cx.config;
     let is_failover = matches!(cx.replication.failover, Failover::InProgress { .. });
@@ -34,6 +36,7 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
         is_failover,
         offers,
         cluster: if offers.is_recovering { None } else { cluster_greeting(cx) },
+        // The introduction offers to take part in synchronous replication.
         introduction: sync_replication::replica::introduction(
             cx.sync_replication,
             cx.cluster.as_deref(),

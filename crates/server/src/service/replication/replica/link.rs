@@ -43,11 +43,13 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
         return;
     }
-    // The data from the previous run must first be loaded and, if a safety copy is due, saved.
+    // The data from the previous run must be loaded first. A replica that dropped the link because it could not persist
+    // writes waits until the disk error has cleared.
     if server.persistence.loading.is_some() || awaits_disk(server) {
         return;
     }
-    // This call starts the copy if it is due.
+    // A safety copy saves data that the resync would replace and that may exist nowhere else. This call starts the copy
+    // if it is due.
     let awaits_safety_copy = safety_copy::is_pending(server);
     if awaits_safety_copy {
         return;
@@ -79,6 +81,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     let loads_directly = full_sync::is_loaded_directly(&mut server.keyspace, &server.config);
+    // For a diskless load, the handshake asks for an uncompressed snapshot.
     master.set_loads_directly(loads_directly);
     let step = master.handle_opened(now, &greeting);
     apply_step(server, link, step);
@@ -88,6 +91,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
     if let Some(sync) = &mut server.sync_replication {
+        // Let synchronous replication react at the end of this turn.
         sync.wake();
     }
     if let Some(acks) = ack_link_of(&mut server.replication, link) {
@@ -131,7 +135,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     connect_if_due(server);
 }
 
-/// Closes the link to the master, if it is still open. The replica reconnects later.
+/// Closes all links to the master, aborts any full sync, and removes the master's client. The replica reconnects later.
 pub(crate) fn disconnect(server: &mut Server) {
     close_links(&mut server.replication, &mut server.actions);
     let Some(master) = &mut server.replication.master else { return };
@@ -169,6 +173,7 @@ pub(super) fn takes_stream(server: &Server) -> bool {
     // The early buffer holds the stream that arrived during a dual-channel sync.
     let is_early_buffer_full = master.is_up() && master.early.bytes() >= WAITING_MAX;
     // A command or transaction longer than the limit must be received in full before anything can be executed.
+    // `has_more` is false until then, so reading continues.
     let is_stream_buffer_full = master.stream.len() >= WAITING_MAX && master.stream.has_more();
     if master.phase == Phase::Loading || is_early_buffer_full || is_stream_buffer_full {
         return false;
@@ -181,6 +186,7 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     let now = server.now.mono;
     if let Some(acks) = ack_link_of(&mut server.replication, link) {
         let Some(heartbeats) = acks.handle_received(bytes) else {
+            // The master has violated the protocol of this link.
             acks.handle_closed(now);
             server.actions.push(Action::CloseLink { link, flush: false });
             return;
@@ -257,6 +263,7 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
                 disconnect(server);
             }
             let Some(master) = &mut server.replication.master else { return };
+            // In a dual-channel sync, the stream's link becomes `Master::link` again.
             if let Some(snapshot_link) = master.end_second() {
                 server.actions.push(Action::CloseLink { link: snapshot_link, flush: false });
             }
@@ -300,6 +307,7 @@ fn log_if_sync_buffer_full(replication: &mut Replication, config: &Config) {
 /// Resumes the stream after a partial resync. If the master reports a new replication ID, this server adopts it, and
 /// disconnects its own replicas so that they learn it too.
 fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
+    // The data now continue a master's history, so this process no longer counts as having started without data.
     cx.replication.began_empty = false;
     if let Some(replid) = replid
         && replid != cx.replication.replid
@@ -314,6 +322,7 @@ fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
 /// Completes a sync: marks the link as up, creates the client that executes the stream, and acknowledges the offset.
 fn mark_connected(cx: &mut ReplicationContext<'_>) {
     let now = cx.now.mono;
+    // The replication ID and offset now describe the dataset, and writes are appended to the replication log.
     cx.replication.has_history = true;
     cx.replication.is_active = true;
     let Some(master) = &mut cx.replication.master else { return };
@@ -353,8 +362,9 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
 
 /// Prepares for the stream that follows the master's loaded snapshot.
 pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport) {
+    // The snapshot names the stream's database, because a master that is itself a replica sends no new SELECT.
     let db = stream_db(cx.keyspace, report);
-    // If the master is itself a replica, its stream continues without another SELECT.
+    // Remove the old client, so that `mark_connected` creates one that starts in `master.db`.
     forget_client(cx.replication, cx.clients);
     if let Some(master) = &mut cx.replication.master {
         master.db = db;
@@ -372,6 +382,7 @@ pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
             master.handle_closed(now);
             // The data are as recent as if the stream had started and been interrupted immediately.
             master.down_since = Some(now);
+            // Activate the replication log, as `mark_connected` would have.
             cx.replication.is_active = true;
         }
         _ => mark_connected(cx),
@@ -418,7 +429,8 @@ pub(super) fn forget_client(replication: &mut Replication, clients: &mut Clients
     }
 }
 
-/// Closes the link if this replica needs a full sync to repair its data. The next connection requests that sync.
+/// Closes the link if a replicated command has failed here and the shard has an in-sync set. The next connection
+/// requests a full sync to repair the data. Repeated repairs are delayed with a backoff.
 pub(super) fn repair_if_needed(server: &mut Server) {
     if needs_repair(server.sync_replication.as_deref(), &server.replication)
         && server.replication.master.as_ref().is_some_and(|master| master.is_up())
