@@ -84,7 +84,8 @@ impl AccessScan {
         self.previous.is_some()
     }
 
-    /// Continues the scan, and returns the hints that it has found. None if there are none.
+    /// Advances the scan by one bounded step, and returns a batch of the hints found. None if this step found none,
+    /// which does not imply that the pass is complete.
     pub fn next_batch(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
         let clocks = keyspace.access_clocks();
         let latest_pass = self.current.or(self.previous);
@@ -207,6 +208,7 @@ pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
         let master_bits = u32::from_le_bytes([bits_low, bits_middle, bits_high, 0]);
         let key_len = usize::from(u16::from_le_bytes([len_low, len_high]));
         let key = rest.split_off(..key_len)?;
+        // Only the low 24 bits of the sum are stored, so the time wraps around like its clock.
         hints.push(Hint { key, bits: master_bits.wrapping_add(correction) });
     }
     for hints in hints.chunks(PREFETCH_KEYS) {

@@ -162,6 +162,7 @@ impl EvictionPolicy {
         use VictimOrder::{Adaptive, Lfu, Lru, Queues, Random, Ttl};
         let (order, volatile_only) = match policy {
             MaxmemoryPolicy::NoEviction => return None,
+            // LRM (least recently modified) differs from LRU only in that reads do not update a key's time.
             MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => (Lru, false),
             MaxmemoryPolicy::AllkeysLfu => (Lfu, false),
             MaxmemoryPolicy::AllkeysRandom => (Random, false),
@@ -313,7 +314,8 @@ impl Keyspace {
                 db.table().sample_batch(pool.next_place(db.table()), wanted, |neighbour_hash, entry| {
                     if policy.is_evictable(entry) {
                         seen += 1;
-                        // The key's slot is taken from the neighbour's hash, which saves computing it.
+                        // In a cluster, a hash begins with the key's slot. `neighbour_hash` is a table position in the
+                        // same slot, so the slot need not be computed from the key.
                         let hash = || self.hasher.hash_near(neighbour_hash, entry.key());
                         let tie = if policy.order == VictimOrder::Lfu { self.rng.next_u64() & LFU_TIE_BITS } else { 0 };
                         let score = policy.score(entry, &keyspace_policy, now) ^ tie;

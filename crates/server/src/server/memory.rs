@@ -199,6 +199,7 @@ impl Budget {
     pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         // Replies get what the other accounts leave of half the budget, but at least a sixteenth of the budget.
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
+        // Replies can be longer than their account shows, because they share strings with the keyspace.
         let total_bytes = unread_bytes.max(self.usage.bytes_of(Account::ClientOutput));
         if total_bytes < limit {
             return false;
@@ -235,6 +236,7 @@ impl Server {
         let propagated = if self.persistence.aof.writer.is_some() { Account::Aof } else { Account::Replication };
         let mut add = |account: Account, bytes: usize| accounts[account as usize] += bytes;
         add(propagated, self.propagation.memory_bytes());
+        // `clients.peer` is the output buffered for replicas and other nodes.
         add(Account::Replication, self.replication_bytes() + clients.peer);
         add(Account::Aof, self.persistence.aof.writer.as_ref().map_or(0, |writer| writer.memory_bytes()));
         let migrate_connections = &self.migrations.ways;
@@ -258,6 +260,7 @@ impl Server {
     /// Measures the memory, and computes its limits.
     pub fn memory_budget(&self) -> Budget {
         let usage = self.memory_usage();
+        // The backlog is the part of the replication log's memory that `repl-backlog-size` covers.
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
         let process_bytes = self.memory.pressure.headroom_beside(usage.data + backlog_bytes + cache_stats_bytes);
@@ -339,7 +342,8 @@ impl Server {
         all.unfinished + reply_bytes + usage.bytes_of(Account::Pushes) + usage.bytes_of(Account::Connections)
     }
 
-    /// Derives the limits from the configuration and the host's limit.
+    /// Derives the limits from the configuration and the host's limit. If `maxmemory` was given as a percentage, this
+    /// also updates its value in the configuration.
     pub(crate) fn follow_memory_limits(&mut self) {
         let config = &mut self.config;
         let memory = &mut self.memory;
@@ -352,7 +356,8 @@ impl Server {
         if config.maxmemory_percent > 0 {
             config.maxmemory = (memory.process_limit as u128 * u128::from(config.maxmemory_percent) / 100) as u64;
         }
-        // A cap is at least one byte, because zero would mean no limit.
+        // `data_cap` lowers the data's limit while the process is near its own. A cap is at least one byte, because
+        // zero would mean no limit.
         let data_cap = memory.pressure.data_cap.map_or(0, |cap| cap.max(1));
         memory.data_limit = stricter_limit(config.maxmemory as usize, data_cap);
         memory.update_gate();

@@ -41,8 +41,8 @@ impl NewManifest {
         disk.sync_dir(parent(&self.path))
     }
 
-    /// Renames the new manifest into place. The old manifest stays in effect until this succeeds, and a crash before
-    /// the directory is synced may leave either.
+    /// Writes and fsyncs the new manifest under its temporary name, and renames it into place. The old manifest stays
+    /// in effect until this succeeds, and a crash before the directory is synced may leave either.
     fn install_manifest(&self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.create(&self.temp)?;
         append_all(&*file, &self.text)?;
@@ -189,7 +189,8 @@ impl Background {
         self.listing_order.is_some()
     }
 
-    /// Ends `is_listing` if the first `done` orders include that manifest. Returns whether it did.
+    /// Ends `is_listing` if the first `done` orders include the one from `list_new_file`. Returns whether it did. An
+    /// order that failed or was skipped counts as done too; `take_failure` reports the error.
     pub(crate) fn take_listed(&mut self, done: u64) -> bool {
         let is_listed = self.listing_order.is_some_and(|order| done >= order);
         if is_listed {
@@ -369,8 +370,9 @@ impl BackgroundJob {
             return Err(error);
         }
         let installed: Vec<PathBuf> = commit.renames.iter().map(|(_, to)| to.clone()).collect();
-        // Do not remove unconfirmed files in another directory, or files whose names this commit has reused. CONFIG SET
-        // may have changed the directory, and file numbers restart after a backup has removed its AOF.
+        // The files that stay in `unconfirmed` are deleted below. Exclude those in another directory, which CONFIG SET
+        // may have changed. Also exclude names that this commit has reused: file numbers restart after a backup has
+        // removed its AOF.
         self.unconfirmed.retain(|path| parent(path) == dir && !installed.contains(path));
         if let Err(error) = self.disk.sync_dir(dir) {
             // A crash may now leave either manifest, so the files of both must stay.

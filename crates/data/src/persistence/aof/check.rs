@@ -116,7 +116,7 @@ impl<'a> Check<'a> {
         if let Some(base) = &manifest.base {
             let path = path_beside_manifest(&base.name);
             let mut head = Vec::new();
-            // A failure to open the file is reported below.
+            // Six bytes cover the longest RDB signature. A failure to open the file is reported below.
             let _ = self.disk.open(&path).and_then(|file| file.take(6).read_to_end(&mut head));
             let is_rdb = rdb::has_signature(&head);
             let format = if is_rdb { "RDB" } else { "RESP" };
@@ -412,6 +412,7 @@ impl Scan {
             self.check_line_end(&skipped.ending)?;
             if index == 0 {
                 name = skipped.prefix;
+                // The prefix of a short name includes the CRLF.
                 name.truncate(usize::try_from(len - 2).unwrap_or(usize::MAX));
             }
         }

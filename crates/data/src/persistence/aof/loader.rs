@@ -306,6 +306,7 @@ impl AofSource {
         let mut checksum = self.checksum.lock();
         // The commands are already loaded, so a read error here only invalidates the replication position.
         let is_intact = checksum.finish_file(&*self.disk, &file.path).unwrap_or(false);
+        // The last file's checksum stays open, because the server may continue to append to that file.
         if !is_last {
             *checksum = checksum.next_file();
         }

@@ -263,7 +263,7 @@ impl Aof {
     }
 
     /// The deadline until which a due fsync is delayed to cover more clients (group commit). `waiting` is the number of
-    /// clients that wait for it now. None if no fsync is being delayed.
+    /// clients that wait for it now. None if no fsync is being delayed. The deadline may already have passed.
     pub fn gathers_until(&self, waiting: usize) -> Option<MonoTime> {
         let (expected_clients, deadline) = self.gathering;
         let is_fsync_due = self.unsynced && self.syncing_since.is_none();
@@ -290,7 +290,7 @@ impl Aof {
         }
     }
 
-    /// Submits an order to the background job.
+    /// Submits an order to the background job. The order is dropped if there is no job.
     pub fn send(&mut self, order: Order) {
         if let Some(background) = &mut self.background {
             background.send(order);

@@ -31,7 +31,7 @@ impl Position {
     }
 
     /// Parses a line without its line ending. None if it is not a position annotation; `Some(None)` if the position is
-    /// unknown.
+    /// unknown or malformed.
     pub fn parse(line: &[u8]) -> Option<Option<Position>> {
         let text = std::str::from_utf8(line.strip_prefix(PREFIX.as_bytes())?).unwrap_or_default();
         let mut words = text.split(' ');
@@ -110,7 +110,8 @@ impl Tracker {
         }
     }
 
-    /// The replication position after loading the file up to this offset.
+    /// The replication position after loading the file up to the offset `end`. None if no position is known, or if
+    /// `end` precedes the last position annotation. The caller must verify the checksum.
     pub fn at(&self, end: u64) -> Option<Position> {
         let last = self.last.as_ref()?;
         let position = &last.position;

@@ -117,7 +117,8 @@ impl CommandBatch {
         self.visit_with_long(count_max, |argv, _| visit(argv))
     }
 
-    /// Like `visit_some`, and also passes the allocations of a command's long arguments, with their indexes.
+    /// Like `visit_some`. If a command has the batch's `LongArgument`, `visit` also gets that argument's index in the
+    /// command and its allocation. For other commands the second slice is empty.
     pub(crate) fn visit_with_long<E>(
         &mut self,
         count_max: usize,
@@ -265,7 +266,8 @@ pub struct CommandReader {
 }
 
 impl CommandReader {
-    /// Reads a file from offset `start`: first the buffered bytes in `read`, then `stream`.
+    /// Reads a file from offset `start`: first the buffered bytes in `read`, then `stream`. `file` is the same file. It
+    /// supplies the size, and a second stream for `look_ahead`.
     pub fn new(
         file: Arc<dyn Source>,
         name: Arc<str>,
@@ -342,6 +344,7 @@ impl CommandReader {
     /// Ensures that a full batch holds no part of a transaction that may lack its EXEC.
     fn resolve_open_transaction(&mut self) -> Result<(), Stop> {
         let Some(Multi::Begun(multi)) = self.multi else { return Ok(()) };
+        // `command_count` counts the batch's commands before the MULTI.
         if multi.command_count > 0 {
             // The transaction may fit into one batch, so parse it again at the start of the next batch.
             self.multi = None;
