@@ -380,3 +380,18 @@ fn a_source_cannot_start_the_migration_of_a_canceled_import() {
     let establish = ["CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", &source, "NAME", &task, "SLOTSRANGE", "0", "0"];
     assert_eq!(ask(&mut world, 1, &establish).as_deref(), Some("-ERR The migration was canceled on the target"));
 }
+
+#[test]
+fn a_replica_cannot_cancel_its_masters_import() {
+    let mut world = World::new(5, 6, CONFIG);
+    make_cluster(&mut world);
+    ask(&mut world, 2, &["SET", "{6ZJ}", "1"]);
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "1"]);
+    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
+    let is_staged =
+        |world: &mut World| ask(world, 3, &["CLUSTER", "COUNTKEYSINSLOT", "16383"]).as_deref() == Some(":1");
+    assert!(world.run_until(5000, is_staged));
+    assert_eq!(ask(&mut world, 3, &["CLUSTER", "MIGRATION", "CANCEL", "ALL"]).as_deref(), Some(":0"));
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "0"]);
+    assert!(world.run_until(5000, |world| ask(world, 3, &["DBSIZE"]).as_deref() == Some(":1")));
+}

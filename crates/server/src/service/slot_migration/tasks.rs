@@ -140,7 +140,9 @@ fn end_pull(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, messag
 pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
     let should_cancel =
         |about: &SlotMigration| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
-    let imports = cx.slot_moves.imports.iter().filter(|(_, import)| should_cancel(&import.about));
+    // A replica's imports have no client. Only its master may end them, or the replica would lack the keys.
+    let own_imports = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
+    let imports = own_imports.filter(|(_, import)| should_cancel(&import.about));
     let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
     let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| should_cancel(&pull.about));
     let pulls: Vec<u64> = pulls.map(|(number, _)| *number).collect();
