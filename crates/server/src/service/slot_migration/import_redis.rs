@@ -31,6 +31,8 @@ const SLICE_US: u64 = 500;
 const STEP_COMMANDS: usize = 16;
 /// Limit on the snapshot bytes buffered for execution. At the limit, the link is read only to complete a command.
 const WAITING_MAX: usize = 4 << 20;
+/// The default of `client-query-buffer-limit`. A lower setting restricts clients, but not the source.
+const COMMAND_LIMIT_MIN: u64 = 1 << 30;
 /// The limit on the bytes of writes buffered for execution, once the snapshot is complete. Within this lag the target
 /// counts as in sync.
 const LAG_MAX: usize = 64 << 10;
@@ -164,7 +166,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
             import.about.state = MoveState::ReceivingSnapshot;
         }
         // An incomplete command is read beyond `WAITING_MAX`, so it needs a limit of its own.
-        let bytes_max = cx.config.client_query_buffer_limit.saturating_add(WAITING_MAX as u64);
+        let bytes_max = cx.config.client_query_buffer_limit.max(COMMAND_LIMIT_MIN);
         if link.stream.len() as u64 > bytes_max {
             abort(cx, number, "A command from the source exceeds client-query-buffer-limit");
         }
