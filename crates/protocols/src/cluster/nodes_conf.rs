@@ -176,6 +176,8 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
     } else {
         line.flags.or(NodeFlags::MASTER)
     };
+    // `fail` supersedes `fail?`. With both flags, the slots of the node would be counted twice.
+    let flags = if flags.has(NodeFlags::FAIL) { flags.without(NodeFlags::PFAIL) } else { flags };
     // The shard ID is random unless the line has a `shard-id` field.
     let mut node = Node::new(line.id, NodeId::random(rng), flags.without(NodeFlags::HANDSHAKE), now.mono);
     // The epoch in a replica's line is that of its master.
@@ -387,6 +389,13 @@ mod tests {
 
     fn restore(text: &str) -> Result<Cluster, CorruptNodesConf> {
         Cluster::restore(text.as_bytes(), Settings::of(&Config::default()), Now::default(), 1)
+    }
+
+    #[test]
+    fn both_failure_flags_count_as_one() {
+        let line = format!("{A} 127.0.0.1:1@2 myself,master,fail?,fail - 0 0 1 connected 0-9\n");
+        let cluster = restore(&line).expect("a valid file");
+        assert!(cluster.info_text().contains("cluster_slots_ok:0\r\n"));
     }
 
     #[test]
