@@ -96,7 +96,10 @@ impl Trusted {
             // Such directories also contain keys and certificate revocation lists, which are skipped.
             let name = file.display().to_string();
             for certificate in certificates(&name).unwrap_or_default() {
-                let _ = self.add(Source::File(&name), &certificate);
+                if let Err(error) = self.add(Source::File(&name), &certificate) {
+                    // If it is a root, its trusted intermediates are used without its restrictions.
+                    log::warning(&format!("Ignoring a malformed certificate in {name}, and its restrictions: {error}"));
+                }
             }
         }
         Ok(())
@@ -120,9 +123,6 @@ impl Trusted {
             log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
         }
         let Some(certificate) = ChainCertificate::parse(der) else {
-            // Warn even if the caller ignores the error: if this is a root, its trusted intermediates are then used
-            // without its restrictions.
-            log::warning(&format!("A certificate in {path} is malformed."));
             return Err(rustls::CertificateError::BadEncoding.into());
         };
         // In a file, a certificate without `CA:TRUE` may be pinned for one client, which must not sign for others.
