@@ -48,6 +48,8 @@ impl Cluster {
     pub fn note_slot(&mut self, now: Now, slot: Slot, action: SlotAction) {
         let Some(master) = self.nodes.myself().master else { return };
         self.now = now;
+        // The master has accepted a slot that it does not own yet in this replica's view. The assignment is only
+        // recorded, and the slot keeps its importing state, if it has one.
         if action == SlotAction::Node(master)
             && self.nodes.owner(slot) != Some(master)
             && let Some(source) = self.importing_from(slot).map(|node| node.shard_id).or(self.owning_shard(slot))
@@ -96,7 +98,8 @@ impl Cluster {
         self.slot_loss_offsets.clear();
     }
 
-    /// The assigned slots that this replica claims if it is promoted now.
+    /// The slots whose pending assignments are still valid. A replica claims them if it is promoted now, and a promoted
+    /// replica once their source has released them.
     pub(super) fn assigned_slots(&self) -> impl Iterator<Item = Slot> {
         self.pending_assignments.iter().filter_map(|(&slot, assignment)| {
             // Skip a slot that a third shard owns: that claim is newer than the assignment, which a lagging replica may
@@ -107,8 +110,9 @@ impl Cluster {
     }
 
     /// After this replica's promotion, keeps the outbid ones among its former `assignments` and pings all linked nodes,
-    /// so that each source either claims or releases its slot. Slots in the importing state need no such record. If the
-    /// shard has an in-sync set, nothing is kept, because the set's records decide ownership.
+    /// so that each source either claims or releases its slot. Slots in the importing state need no such record,
+    /// because `claim_released` finds them by that state. If the shard has an in-sync set, nothing is kept, because the
+    /// set's records decide ownership.
     pub(super) fn await_releases(&mut self, mut assignments: BTreeMap<Slot, Assignment>) {
         assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
         if !assignments.is_empty() && !self.has_in_sync_set() {
@@ -136,8 +140,9 @@ impl Cluster {
             return;
         }
         for (slot, assignment) in &mut self.pending_assignments {
-            // A master that was importing the slot takes the highest epoch when it accepts the slot. Otherwise it keeps
-            // its epoch, and loses to this claim.
+            // `note_slot` keeps the importing state when it records an assignment, so that state shows whether the
+            // master was importing the slot. If so, the master took the highest epoch when it accepted the slot.
+            // Otherwise it kept its epoch, and loses to this claim.
             if slots.has(*slot) && !self.importing.contains_key(slot) {
                 assignment.is_outbid = true;
             }
@@ -185,7 +190,7 @@ impl Cluster {
         self.pending_assignments.clear();
     }
 
-    /// Sets or clears a slot's migrating or importing state.
+    /// Sets or clears a slot's migrating or importing state, and discards its pending assignment.
     pub(super) fn set_migration_state(&mut self, slot: Slot, action: SlotAction) {
         // A pending assignment has ended the import, although the slot has kept its importing state so far.
         let assignment = self.pending_assignments.remove(&slot);
@@ -212,7 +217,9 @@ impl Cluster {
 
     /// Updates the open slots after topology changes. If a source or target has failed over, its successor continues
     /// the migration. A state is dropped once its slot has moved, or if its peer is now this shard's master.
+    /// A pending assignment is dropped once this shard's master owns the slot.
     pub(super) fn follow_open_slots(&mut self) {
+        // On a master, `own` is this node itself.
         let own = self.nodes.my_master();
         let has_arrived = |slot: Slot| own.is_some() && self.nodes.owner(slot) == own;
         self.pending_assignments.retain(|slot, _| !has_arrived(*slot));
@@ -296,6 +303,8 @@ impl Cluster {
             }
         }
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
+        // That is possible without steady contact with a majority of the masters, or while the outcome of a failover is
+        // unsettled (a *dispute*).
         let may_be_replaced = !self.is_up_to_date(self.now) || self.open_dispute().is_some();
         if !self.nodes.myself().is_master() || may_be_replaced {
             return;

@@ -115,7 +115,8 @@ pub(crate) fn close(actions: &mut Vec<Action>, number: u64) {
     actions.push(Action::CloseLink { link: link(number), flush: false });
 }
 
-/// Creates the record of a new migration.
+/// Creates the status of a new migration, with a random name. `ended` is -1 until the migration ends. `task` and
+/// `retries` are set later, and only for a task of CLUSTER MIGRATION IMPORT.
 pub(crate) fn describe(
     rng: &mut Rng,
     now: Now,
@@ -313,6 +314,7 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
 
 /// Whether an error reply may be ignored in a handshake that includes FUNCTION RESTORE. `due` is the number of
 /// outstanding replies, including this one. The second-to-last reply answers that command, which may fail.
+/// An ignored error is logged.
 fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
     // These errors refuse the connection itself, whatever its first request is.
     const CONNECTION_ERRORS: [&str; 2] = ["-ERR max number", "-DENIED"];
@@ -361,7 +363,8 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     handle_requests(server, number);
 }
 
-/// Handles the requests that the target has sent after the handshake. An invalid one aborts the export.
+/// Handles the requests that the target has sent after the handshake. An invalid one aborts the export, unless the
+/// slots are already granted.
 fn handle_requests(server: &mut Server, number: u64) {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     let line = std::mem::take(&mut export.line);
@@ -380,7 +383,8 @@ fn handle_requests(server: &mut Server, number: u64) {
         Some(export) if is_understood => export.requests = requests,
         // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
-        // The data use features that an older target lacks, so that is reported as the likely cause.
+        // An error reply from the target also parses as an invalid request. If the data use features that an older
+        // target lacks, that is reported as the likely cause.
         Some(_) if !server.keyspace.redis_8_12_features().is_empty() => abort(
             server,
             number,
@@ -397,11 +401,13 @@ fn handle_request(server: &mut Server, number: u64, subcommand: &[u8]) -> bool {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
     match (subcommand, export.about.state) {
         (b"ACK", _) => {}
+        // This request answers SNAPSHOT-EOF, which is queued when the encoder is dropped.
         (b"REQUEST-PAUSE", MoveState::Snapshotting) if export.encoder.is_none() => {
             export.about.state = MoveState::WaitingToPause;
             export.about.updated = server.now.unix().0;
             export.asked_at = Some(server.now.mono);
         }
+        // A fenced master may have been replaced, so it must not grant its shard's slots.
         (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => grant_slots(server, number),
         _ => return false,
     }
@@ -423,6 +429,8 @@ fn grant_slots(server: &mut Server, number: u64) {
         &export.about.target,
     );
     if is_recorded {
+        // The next step of synchronous replication makes the offer. `granted_at` stays unset, because an offer has no
+        // timeout.
         export.is_offered = true;
         if let Some(sync) = &mut server.sync_replication {
             sync.wake();
@@ -433,7 +441,7 @@ fn grant_slots(server: &mut Server, number: u64) {
     }
 }
 
-/// Queues a CLUSTER SYNCSLOTS message after all pending output.
+/// Appends a CLUSTER SYNCSLOTS message to the outbox, and flushes the outbox.
 fn send(cx: &mut MigrationContext<'_>, number: u64, words: &[&[u8]]) {
     let mut bytes = Vec::new();
     write_request(&mut bytes, &[&[b"CLUSTER".as_slice(), b"SYNCSLOTS"], words].concat());
@@ -565,9 +573,10 @@ fn may_delete(server: &Server) -> bool {
 
 /// Whether this export may start or continue its scan now.
 fn may_walk(server: &Server, export: &Export) -> bool {
-    // The scan waits while too much of its output is in flight. The encoder is open until the last slot is scanned.
+    // The scan waits while too much of its output is in flight, either as commands or as keys still to be encoded.
     let has_room = export.waiting_bytes() + server.keyspace.snapshot_bytes_held() < server.memory.scan_window();
     match export.about.state {
+        // The encoder is open until the last slot is scanned.
         MoveState::Snapshotting => has_room && export.encoder.as_ref().is_some_and(SlotStream::is_open),
         MoveState::WaitingToSnapshot => !is_walking(server),
         _ => false,
@@ -580,7 +589,8 @@ fn is_walking(server: &Server) -> bool {
     server.slot_moves.exports.values().any(is_scanning)
 }
 
-/// Scans keys for one time slice. An error aborts the export.
+/// Scans keys for one time slice, and passes them to the encoder thread, which the first call starts. Fails if the
+/// thread cannot be started; the caller then aborts the export.
 fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(), String> {
     let delay = cx.config.rdb_key_save_delay.max(0) as u64;
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
@@ -626,7 +636,8 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
     Ok(())
 }
 
-/// Moves the encoder's output to the outbox. An error aborts the export.
+/// Moves the encoder's output to the outbox, followed by SNAPSHOT-EOF and the later writes. Fails if the encoder thread
+/// is gone or the output exceeds its limit; the caller then aborts the export unless its slots are granted.
 fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     while let Some(encoder) = &export.encoder {
@@ -640,8 +651,8 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
             Encoded::Nothing => break,
             Encoded::End => {
                 export.encoder = None;
-                // Redis closes the snapshot connection when it reads SNAPSHOT-EOF, so the message must not be sent
-                // before `flush` expects the close.
+                // Redis closes the snapshot connection when it reads SNAPSHOT-EOF. The message therefore bypasses
+                // `send`, and is flushed with `is_end_of_keys`, after which that close does not abort the export.
                 let mut end = Vec::new();
                 write_request(&mut end, &[b"CLUSTER", b"SYNCSLOTS", b"SNAPSHOT-EOF"]);
                 export.outbox_bytes += end.len();
@@ -673,7 +684,8 @@ fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Pauses writes to the slots once the target has requested it and has nearly caught up.
+/// Pauses writes to the slots once the target has requested it and has nearly caught up, and notifies the target. For a
+/// puller, this also grants the slots.
 fn pause_if_ready(server: &mut Server, number: u64) {
     let now = server.now.mono;
     if !may_pause(server) {
@@ -708,7 +720,8 @@ fn pause_if_ready(server: &mut Server, number: u64) {
 /// Whether this master may start an ownership transfer now.
 fn may_pause(server: &Server) -> bool {
     // Do not pause while this master is taking over slots itself: two masters that transfer slots to each other
-    // simultaneously would claim them with the same epoch.
+    // simultaneously would claim them with the same epoch. A transfer through this shard's in-sync record
+    // (`is_pending`) must also finish first.
     let has_other_transfer =
         server.slot_moves.is_taking_over() || slot_transfer::is_pending(server.sync_replication.as_deref());
     // A parked script is suspended between time slices, and may still write. `prevent_pause` is a switch for tests.
@@ -835,8 +848,8 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     }
 }
 
-/// Whether the target may claim slots that this node still owns, so that writes to them must stay paused. An offer does
-/// not count, because the in-sync record freezes its slots.
+/// Whether the target may claim slots that this node still owns, so that writes to them must stay paused. An offer (see
+/// `grant_slots`) leaves `granted_at` unset and does not count, because the in-sync record freezes its slots.
 fn awaits_claim(cluster: Option<&Cluster>, export: &Export) -> bool {
     let Some(cluster) = cluster else { return false };
     let owns_any = export.about.slots.iter().any(|slot| cluster.nodes().owner(slot) == Some(MYSELF));
@@ -865,7 +878,8 @@ fn finish_without_slots(server: &mut Server, number: u64) {
     }
 }
 
-/// Schedules the deletion of keys in slots that other nodes own.
+/// Schedules the deletion of the keys in `leftovers` by setting `has_leftovers`, and resets the trim's progress
+/// counters. A trim that is already running does not count as started again.
 fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
     let mut key_count = 0;
     for slot in slot_moves.leftovers.iter() {
@@ -882,6 +896,7 @@ fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
 }
 
 /// Deletes keys in slots that other nodes own, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
+/// That request does not wait until this node's role is certain, but a fenced master never deletes keys.
 fn delete_leftovers(server: &mut Server, budget_us: u64) {
     if server.is_replica() {
         // A replica deletes no leftover keys itself, because its master propagates the deletions.
@@ -910,6 +925,7 @@ fn delete_leftovers(server: &mut Server, budget_us: u64) {
                 break;
             }
             server.slot_moves.trim.trimmed += deleted as u64;
+            // Propagate the deletions, and notify the clients that watch or track the keys.
             deliver::after_command(server);
             if server.host.mono_us() >= until {
                 return;
@@ -937,6 +953,7 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
         if !has_other_owner || !has_keys(keyspace, slot) {
             continue;
         }
+        // The import may be key by key (`importing_from`) or atomic (`arrival_of`).
         let is_importing = cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
         // The keys are also kept if the slot's owner may have released it to this shard.
         if !is_importing && !cluster.awaits_release(slot) {
@@ -1021,6 +1038,7 @@ fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) 
     if !has_grant_expired || !has_awaited_answers {
         return;
     }
+    // If a majority has answered, this takes a new epoch, which wins against a claim that the target has not announced.
     let is_taken_back = cluster.take_slots_back(now, asked_at);
     if is_taken_back {
         abort(server, number, UNPAUSED_EARLY);
@@ -1038,6 +1056,7 @@ fn timeout_reason(config: &Config, export: &Export, now: MonoTime) -> Option<&'s
         return is_pause_too_long.then_some(UNPAUSED_EARLY);
     }
     // A pulling target sends nothing until it has all keys; only its connections show that it is alive.
+    // In `Connecting` it has yet to open its snapshot connection, and that wait can time out.
     if export.puller.is_some() && export.about.state != MoveState::Connecting {
         return None;
     }

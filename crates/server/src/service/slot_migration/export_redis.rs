@@ -33,7 +33,7 @@ const BUSY: &str = "Another migration task is already in progress";
 /// `CLUSTER SYNCSLOTS CONF NODE-ID id`: identifies the pulling node.
 ///
 /// # Errors
-/// If no such node is known.
+/// If an option is malformed or unknown, or no such node is known.
 pub fn introduce(cx: &mut MigrationContext<'_>, client: ClientId, options: &[&[u8]]) -> Result<(), CommandError> {
     for pair in options.chunks(2) {
         let &[name, value] = pair else { return Err(CommandError::Syntax) };
@@ -102,6 +102,7 @@ pub fn open_channel(
     client: ClientId,
     task: &[u8],
 ) -> Result<(), CommandError> {
+    // A pulled export is in the state `Connecting` from SYNC until this command.
     let waiting = slot_moves.exports.values_mut().find(|export| {
         export.about.name.as_bytes() == task && export.about.state == MoveState::Connecting && export.puller.is_some()
     });
@@ -147,7 +148,8 @@ pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId)
     }
 }
 
-/// `CLUSTER SYNCSLOTS FAIL text`: the target has aborted the migration.
+/// `CLUSTER SYNCSLOTS FAIL text`: the target has aborted the migration. It will not claim the slots, so even a granted
+/// export is aborted.
 pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
     if let Some(number) = number_of(&server.slot_moves, client) {
         export::abort(server, number, &String::from_utf8_lossy(text));
@@ -208,6 +210,7 @@ pub fn admit_node(cx: &mut MigrationContext<'_>, id: ClientId, secret: &[u8]) ->
     };
     // Compare digests, so that timing reveals nothing about the secret.
     let secret = sha::sha256_hex(secret);
+    // Several secrets are valid, because each node uses its own until all have converged on the smallest.
     if cluster.secrets().all(|known| sha::sha256_hex(known.as_bytes()) != secret) {
         return Err(CommandError::coded("WRONGPASS invalid internal password"));
     }

@@ -20,6 +20,8 @@
 //! *arrival*. An import has a `fetch` if its source is Redis 8 (`import_redis`), and no `client` if it is replayed from
 //! a master or a file. `loaded` records when SNAPSHOT-EOF arrived and `complete` when the last write did, each with the
 //! offset that the replicas must reach. A *pull* is this node's request for a migration (`tasks`).
+//! `complete` also has the commit *epoch*, which numbers the turns that write and is unrelated to configuration epochs.
+//! A master is *fenced* while another node may hold its shard's in-sync record.
 
 use crate::base::commit::PropagationOffset;
 use crate::base::log;
@@ -183,6 +185,7 @@ pub fn check_pinned<'a, 'b>(own: PinnedDatabases, argv: &'a [&'b [u8]]) -> Resul
 }
 
 /// Handles a source's request to start an import. From then on, the client's commands are passed to `take`.
+/// `argv` is the ESTABLISH command, which is propagated to the AOF and the replicas.
 ///
 /// # Errors
 /// If the slots cannot be imported from that source now.
@@ -204,7 +207,8 @@ pub fn establish(
     if proposal.slots.iter().any(|slot| server.keyspace.arrival_of(slot).is_some()) {
         return Err(CommandError::err("Slot is already being imported on the target by a different migration"));
     }
-    // The source may have received the request for a task before the task was canceled here. Only tasks have `retries`.
+    // The source may have received the request for a task (CLUSTER MIGRATION IMPORT) before the task was canceled here.
+    // Only tasks have `retries`.
     let is_canceled_task = |about: &&SlotMigration| about.retries.is_some() && about.state == MoveState::Cancelled;
     if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
         return Err(CommandError::err("The migration was canceled on the target"));
@@ -264,6 +268,7 @@ pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Pro
 /// Propagates a CLUSTER SYNCSLOTS message to the AOF and the replicas.
 fn propagate_syncslots(propagation: &mut Propagation, argv: &[&[u8]]) {
     if propagation.enabled {
+        // The message applies to no database, so using the selected one avoids a SELECT.
         let db = propagation.selected().unwrap_or_default();
         propagation.command(db, argv);
     }
@@ -301,6 +306,7 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
     let is_from_redis = import.fetch.is_some();
     let name = server.commands.entry(id).full_name.as_str();
+    // The internal variants of the search commands have a leading underscore.
     let is_search_definition =
         matches!(name.trim_start_matches('_'), "ft._restoreifnx" | "ft.dictadd" | "ft.dictdel" | "ft.synupdate");
     if is_search_definition {
@@ -318,8 +324,10 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
             let subcommand = argv[2].to_ascii_uppercase();
             handle_syncslots(&mut MigrationContext::of(server), number, &subcommand);
         }
+        // A transaction's commands are applied one by one, because clients cannot see the imported keys.
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, index, id, argv, &[])),
+        // A Russet source sends its functions before ESTABLISH, as an ordinary client.
         "function|restore" if is_from_redis => apply_definitions(server, index, id, argv, "functions"),
         _ => apply_write(server, index, number, id, argv),
     }
@@ -412,9 +420,12 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     for number in waiting {
         let Some(import) = server.slot_moves.imports.get(&number) else { continue };
         let Some((completed_at, epoch, offset)) = import.complete else { continue };
+        // These are the conditions on which a client would get the reply to a write of `epoch`: the AOF no longer holds
+        // it back for an fsync, and the in-sync replicas have the write.
         let is_on_disk = server.persistence.aof.is_released(epoch, server.propagation.ended_epoch());
         let is_committed = server.is_committed(epoch) && !server.is_fenced();
         let is_durable = is_replicated(server, offset, completed_at) && is_on_disk && is_committed;
+        // Without steady contact with a majority of the masters, this master may have been replaced unnoticed.
         let has_majority = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         // Wait while an export has paused writes, because two masters that transfer slots to each other simultaneously
         // would claim them with the same epoch.
@@ -451,6 +462,7 @@ fn request_ownership(cx: &mut MigrationContext<'_>, number: u64) {
 fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
+    // Keys do not expire during a command from the source.
     server.keyspace.policy.on_due = OnDue::Ignore;
     let result = call::replay(server, index, id, argv, &[]);
     // This restores the expiry policy that was overridden above.
@@ -475,6 +487,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
     let is_in_imported_slot = |(at, _): &(usize, _)| {
         argv.get(*at).is_some_and(|key| import.about.slots.has(server.keyspace.slot_in(db, key)))
     };
+    // A script is rejected because it could access keys that it does not declare.
     if keys.is_empty() || !keys.iter().all(is_in_imported_slot) || info.flags.has(Flags::SCRIPT_RUNNER) {
         abort(&mut MigrationContext::of(server), number, "The source sent a command that does not belong to the slots");
         return;
@@ -489,6 +502,7 @@ fn apply_write(server: &mut Server, index: ClientIndex, number: u64, id: Command
     }
     let dirty = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
+    // Reset the CLIENT NO-TOUCH setting of the previous command.
     server.keyspace.no_touch = false;
     // The source decides when a key expires, and sends the result.
     server.keyspace.policy.on_due = OnDue::Ignore;
@@ -522,6 +536,7 @@ fn may_overshoot(server: &Server) -> bool {
     }
     let limit = server.memory.data_limit;
     let excess_bytes = server.memory_usage().data.saturating_sub(limit);
+    // The allowance is the effective value of `working-memory`.
     let excess_bytes_max = server.working_allowance().min(limit / 4);
     excess_bytes <= excess_bytes_max
 }
@@ -535,7 +550,8 @@ fn execute(
     id: CommandId,
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
-    // `vanished` lists the keys that the server has deleted by itself. This command's entries are dropped below.
+    // `vanished` lists the keys that the server has deleted by itself. This command's entries are dropped below, so
+    // they are not propagated as deletions.
     let vanished = server.keyspace.events.vanished.len();
     let queued = server.keyspace.compression.queued_bytes();
     // Swap the hidden keys in for this command. The second exchange hides them again.
@@ -551,7 +567,8 @@ fn execute(
 }
 
 /// Like `call::replay`, for a replication stream or an AOF, where writes to slots being imported are interleaved with
-/// other writes. `bigs` holds the large arguments that are stored separately from `argv`.
+/// other writes. `bigs` holds the allocations of the long arguments in `argv`. It only saves copying them, so it need
+/// not be passed on.
 pub(crate) fn replay(
     server: &mut Server,
     index: ClientIndex,
@@ -597,6 +614,7 @@ pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), 
                 finish_locally(cx, number, state, &message);
             }
         }
+        // A Redis 8 master reports its imports with CONF instead of ESTABLISH and FINISH.
         b"CONF" => import_redis::replay_task(cx, argv),
         _ => {}
     }
@@ -635,7 +653,8 @@ fn parse_finish(argv: &[&[u8]]) -> Result<Finish, CommandError> {
     Ok(Finish { state, name, message: value("MESSAGE").unwrap_or_default() })
 }
 
-/// Claims the slots that the source has granted, unless the grant is so old that the source may have resumed writes.
+/// Claims the slots that the source has granted, and finishes the import. Aborts it instead if the grant is so old that
+/// the source may have resumed writes, or if this master lacks steady contact with a majority of the masters.
 fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     // Tests set this switch with DEBUG SLOTMIGRATION.
     if cx.slot_moves.prevent_failover {
@@ -702,6 +721,7 @@ fn undo_at_replicas_of_redis(cx: &mut MigrationContext<'_>, number: u64) {
     let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     for slot in import.about.slots.iter() {
         for db in (0..cx.keyspace.databases()).map(|db| DbIndex(db as u16)) {
+            // For a slot that is being imported, this lists the hidden keys.
             let keys = cx.keyspace.keys_in_slot(db, slot, usize::MAX);
             for keys in keys.chunks(UNDONE_KEYS) {
                 let words: Vec<&[u8]> =
@@ -733,7 +753,7 @@ pub(crate) fn abort(cx: &mut MigrationContext<'_>, number: u64, message: &str) {
     finish(cx, number, MoveState::Failed, message);
 }
 
-/// Aborts all imports into this master.
+/// Aborts all imports into this master. Replayed imports, which have no client, are kept.
 pub(crate) fn abort_all(cx: &mut MigrationContext<'_>, message: &str) {
     let own = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
@@ -762,8 +782,8 @@ pub(crate) fn arrivals(server: &Server) -> Vec<(String, Vec<std::ops::RangeInclu
     all.map(|about| (about.name.clone(), about.slots.ranges())).collect()
 }
 
-/// Like `arrivals`, but as ESTABLISH commands, for a file in command format. They follow the annotation of the pinned
-/// databases, on which the slots of the file's keys depend.
+/// Like `arrivals`, but as ESTABLISH commands, for a file in command format. If databases are pinned, the result starts
+/// with their annotation, even without imports, because the slots of the file's keys depend on it.
 pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
     let pinned = server.keyspace.pinned_databases();
     let mut bytes = if pinned.is_empty() { Vec::new() } else { crate::persistence::pinned::annotation(pinned) };
@@ -794,10 +814,12 @@ pub(crate) fn propagate_establish(slot_moves: &SlotMigrations, propagation: &mut
 pub(crate) fn begin_loaded(cx: &mut MigrationContext<'_>, name: &[u8], ranges: &[(u64, u64)]) {
     let slots = ranges.iter().flat_map(|(first, last)| (*first..=*last).map_while(Slot::new)).collect();
     let name = String::from_utf8_lossy(name).into_owned();
+    // A snapshot does not record the source.
     begin_replicated(cx, Proposal { source: NodeId::ZERO, name, slots });
 }
 
-/// Discards the imports replicated from a master whose dataset is being replaced.
+/// Discards this replica's replayed imports and their hidden keys, before a full sync replaces its dataset or when it
+/// leaves its shard.
 pub(crate) fn forget_replicated(cx: &mut MigrationContext<'_>) {
     let replicated = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
     for number in replicated.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -842,8 +864,8 @@ pub(crate) fn follow_owners(cx: &mut MigrationContext<'_>) {
     }
 }
 
-/// Periodic work: aborts imports whose source is gone or silent, sends heartbeats, and merges the expiry times of
-/// imported keys.
+/// Periodic work: aborts imports whose source is gone or silent, and sends heartbeats. Also merges the field expiry
+/// times of completed imports into their databases' indexes, for one time slice.
 pub(crate) fn cron(server: &mut Server) {
     follow_owners(&mut MigrationContext::of(server));
     let now = server.now.mono;
@@ -855,6 +877,7 @@ pub(crate) fn cron(server: &mut Server) {
         if import.client.is_none() {
             continue;
         }
+        // A Redis source has a pseudo-client without a socket, so CLIENT KILL is detected here, not by `client_gone`.
         if import.fetch.is_some() && export::is_killed(server, import.client) {
             abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
         } else if now.since(import.heard_at) >= silence_max {

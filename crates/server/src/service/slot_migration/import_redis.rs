@@ -87,6 +87,7 @@ pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
     let Some(fetch) = &mut import.fetch else { return };
     let myself = nodes.myself().id;
     let source = nodes.get(fetch.from);
+    // Prefer the secret that the source has announced on the bus, because the nodes may not have converged on one yet.
     let secret = source.and_then(|node| node.secret).unwrap_or(*cluster.secret());
     let name = import.about.name.as_bytes();
     let auth: &[&[u8]] = &[b"AUTH", b"internal connection", secret.as_bytes()];
@@ -129,6 +130,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
     let Some(number) = number_of(cx.slot_moves, from) else { return };
     let now = cx.now.mono;
     let unix_ms = cx.now.unix().0;
+    // The writes that wait here for the snapshot have the same limit as a replica's output buffer. Zero means no limit.
     let buffered_max = cx.config.client_output_buffer_limit.replica.hard_bytes;
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.heard_at = now;
@@ -199,7 +201,8 @@ fn open_snapshot_link(cx: &mut MigrationContext<'_>, number: u64, source: NodeKe
     }
 }
 
-/// Handles a link that closed or failed to connect.
+/// Aborts the import whose link has closed or failed to connect, unless it is the snapshot link and still has commands
+/// to execute.
 pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkEnd) {
     let Some(number) = number_of(cx.slot_moves, closed) else { return };
     let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
@@ -230,11 +233,12 @@ fn is_buffer_full(link: &FetchLink, bytes_max: usize) -> bool {
     link.stream.len() >= bytes_max && link.stream.has_more()
 }
 
-/// Is there more to execute?
+/// Does any import from Redis have received commands that can be executed now?
 pub(crate) fn has_more(server: &Server) -> bool {
     let fetches = server.slot_moves.imports.values().filter_map(|import| import.fetch.as_ref());
     fetches.into_iter().any(|fetch| match &fetch.keys {
         Some(keys) => keys.stream.has_more(),
+        // The snapshot link is either not open yet or finished. Writes are executed only in the latter case.
         None => fetch.has_all_keys && fetch.writes.stream.has_more(),
     })
 }
@@ -304,7 +308,8 @@ fn apply(server: &mut Server, number: u64) {
     }
 }
 
-/// Acknowledges the applied offset to the source, once the remaining lag is small.
+/// Acknowledges the applied offset to the source, once the snapshot is complete and the remaining lag is small. The ACK
+/// also serves as the request to pause writes.
 fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let now = cx.now.mono;
     let unix_ms = cx.now.unix().0;
@@ -353,7 +358,8 @@ pub(crate) fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word:
             }
         }
         (b"STREAM-EOF", MoveState::AwaitingPause) if import.complete.is_none() => {
-            // All writes have arrived. The slots are claimed once this epoch and offset are durable.
+            // All writes have arrived. The slots are claimed once this commit epoch and offset are durable, so request
+            // acknowledgements from this node's replicas.
             import.complete = Some((now, epoch, offset));
             cx.replication.wants_ack = true;
         }

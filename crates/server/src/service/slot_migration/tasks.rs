@@ -72,6 +72,7 @@ fn ask_redis_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
         export::note_end(cx, about, MoveState::Failed, NO_ADDRESS);
         return;
     }
+    // The import has a new status of its own. `retries` marks it as a task, so that `cron` retries it after a failure.
     if let Some(import) = cx.slot_moves.imports.values_mut().find(|import| import.about.is_named(&about.name)) {
         import.about.retries = about.retries;
     }
@@ -195,8 +196,8 @@ pub(crate) fn cron(server: &mut Server) {
     }
 }
 
-/// Prepares the retry of the failed task at index `at` of `ended`, and returns it with its source node. Cancels the
-/// task if it should not be retried.
+/// Removes the failed task at index `at` of `ended`, and returns the status for its retry with the source node. A task
+/// that should not be retried stays in `ended`, as cancelled. `may_begin` is whether this node can start a migration.
 fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Option<(SlotMigration, NodeKey)> {
     let nodes = cx.cluster.as_ref()?.nodes();
     let moves = &*cx.slot_moves;
