@@ -63,6 +63,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     advance_proposer(&mut SyncContext::of(server), now, &electors);
     follow_record(server, now, before.as_ref());
     if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
+        // Reviewing the transfers can finish an import, which is propagated.
         let transfers = if may_propagate(server) { Some(transfer::review(server)) } else { None };
         propose_changes(&mut SyncContext::of(server), now, &electors, transfers);
         open_slots::step(server, now);
@@ -82,7 +83,8 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
 }
 
 /// Passes the current facts to the proposer, and stores the register that it produces. The takeover is forced if the
-/// operator has requested it, or if the shard is empty or abandoned.
+/// operator has requested it, or if the shard is empty or abandoned. A forced takeover makes this master the only
+/// member, even if it was outside the set.
 fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
     let is_member = super::is_member(cx.sync_replication.as_deref(), cx.debug);
     // A master competes for the record only if the voters regard it as the master, and its state file allows it to
@@ -96,6 +98,8 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
     let Some(SyncReplication { proposer, stored, wants_takeover, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
+    // An automatic takeover waits for a quorum, which may know a newer record. It is not forced a second time, because
+    // `force` restarts the proposer.
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
     let takes_over_unasked = has_nothing_to_lose && has_surveyed && !proposer.is_forced();
     if *wants_takeover || takes_over_unasked {
@@ -114,6 +118,7 @@ fn advance_proposer(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector
 fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let Some(sync) = cx.sync_replication.as_deref() else { return false };
     // `began_at` is when this node last started, changed its role, began to lead, or had the directive set.
+    // `member_seen_at` is when a promotable member last asked for a sync, or the shard's register last changed.
     let quiet_since = sync.began_at.max(sync.timers.member_seen_at);
     !cx.config.sync_replication && now.since(quiet_since) >= request_timeout_us(cx.config)
 }
@@ -132,6 +137,7 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
         sync.is_leading = false;
         return;
     };
+    // `begin_term` propagates a PING, so it waits for a parked script.
     if !sync.is_leading && may_propagate {
         begin_term(server, now, &record);
     }
@@ -164,6 +170,7 @@ fn handle_member_change(server: &mut Server, before: &Record, record: &Record) {
     }
     // The members include this master.
     let has_too_few_replicas = record.members.len() <= server.config.min_sync_replicas as usize;
+    // The pending writes would otherwise commit on fewer replicas than the operator requires.
     if dropped > 0 && has_too_few_replicas {
         unsynced::drop_uncommitted(server, "fewer replicas than min-sync-replicas have its writes");
     }
@@ -186,8 +193,10 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.members.begin_term();
     sync.is_leading = true;
+    // A promotion by FAILOVER replaces the sentinels' approval only until the term begins.
     sync.is_successor = false;
     sync.began_at = now;
+    // This node's data are now authoritative, so a failed recovery or a failed replicated command no longer matters.
     sync.failed_source = None;
     server.replication.has_failed_command = false;
     sync.timers.heartbeat_at = now;
@@ -197,8 +206,8 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
         server.keyspace.unsynced.note_all();
     }
-    // Mark the migrating slots as in doubt, because a former master may have migrated keys without committing their
-    // deletion.
+    // Make the keys of migrating slots read-only. A former master may have migrated some without committing their
+    // deletion, and the target's copy would undo a change.
     if let Some(cluster) = &mut server.cluster {
         cluster.doubt_migrating_slots();
     }
@@ -218,7 +227,8 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     let records = committed.into_iter().chain(proposer.proposed());
     let listed: Vec<&Member> =
         records.flat_map(|record| &record.members).filter(|member| member.copy != stored.copy).collect();
-    // For a former master, the timeout counts from its last heartbeat.
+    // A silent member is dropped after a timeout. For this node's former master, the silence counts from its last
+    // heartbeat, and for any other new member from now.
     members.list(now, &listed, |copy| follower.heard_from(copy).unwrap_or(now));
 }
 
@@ -245,6 +255,7 @@ fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]
     if let Some(transfers) = transfers {
         wanted.transfers = transfers;
     }
+    // Move the record's voters one step toward the electors, by joint consensus.
     proposer.follow_electors(&mut wanted, electors);
     // When `sync-replication` is turned off, the record stays in force until its slot transfers have finished.
     if !is_enabled && wanted.transfers.is_empty() {
@@ -318,6 +329,7 @@ fn write_heartbeats(
     let mut written = Vec::new();
     let mut lacks_link = false;
     for (_, replica) in replication.replicas.iter_mut() {
+        // A replica without an introduction does not support synchronous replication.
         if replica.introduction.is_none() || !replica.is_online() {
             continue;
         }
@@ -329,6 +341,7 @@ fn write_heartbeats(
         if (is_due || lacks_record) && link.out.len() < UNSENT_BYTES_MAX {
             replica.told_record = Some(record.version);
             let register = Register { promised: record.version.term, record: lacks_record.then(|| record.clone()) };
+            // The replica echoes `stamp`, which grants a lease that counts from that time.
             let heartbeat =
                 Heartbeat { stamp: now.0, copy: sync.stored.copy, shard: sync.stored.shard.clone(), register };
             heartbeat.emit(link.out.tail());
@@ -353,7 +366,8 @@ pub(crate) fn has_successor(sync: Option<&SyncReplication>, replication: &Replic
     eligible_replicas(replication).any(|replica| is_successor(sync, replica, now))
 }
 
-/// Whether the committed in-sync record lists this replica, and the replica is running.
+/// Whether this master is leading, its committed record lists the replica, and the replica has answered a recent
+/// heartbeat. Does not check whether the replica's configuration allows its promotion.
 pub(crate) fn is_successor(sync: Option<&SyncReplication>, replica: &Replica, now: MonoTime) -> bool {
     let Some(sync) = sync else { return false };
     let Some(copy) = replica.acknowledged_copy else { return false };
@@ -400,6 +414,7 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
         ack.offset = ack.offset.min(replica.cursor);
         let address = || shown_address(cx.clients.replica_ip(cx.replication, ClientId(client)), replica.port);
         let now = MonoTime(cx.host.mono_us());
+        // A step is needed if the in-sync set may have to change.
         let needs_step = sync.members.handle_ack(now, &ack, cx.replication.offset(), address);
         if needs_step {
             sync.wake();
@@ -417,6 +432,7 @@ pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
 /// advanced, resumes the waiting requests and returns an event.
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
+    // An epoch is a batch of propagated writes. `committed_epoch` is None while replies do not wait for replicas.
     let committed_before = server.sync_replication.as_ref()?.committed_epoch?;
     let now = MonoTime(server.host.mono_us());
     let may_commit =
@@ -538,6 +554,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 /// Decides whether a node that has just started keeps waiting for the voters to report an in-sync record.
 /// `is_master_of_set` means that this node is a master, and already knows that its shard has an in-sync set.
 fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, is_master_of_set: bool) {
+    // A master with slots (`is_voter`) is assumed not to reach the voters while its cluster state is `fail`.
     let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
     // The first record needs an answer from every voter, so waiting is pointless if one lacks the protocol.
@@ -562,15 +579,18 @@ fn update_discovery(server: &mut Server, now: MonoTime, is_master: bool, is_mast
     }
 }
 
-/// Leaves the in-sync set if a member requests a partial resync from an offset beyond the data that this master loaded
-/// after a crash. A member is also ahead after an ordinary power loss, so this applies only if the member can take
-/// over. `next_offset` is one-based, as in PSYNC.
+/// Leaves the in-sync set if a member requests a partial resync from an offset beyond the AOF that this master loaded
+/// after a crash. That AOF could be a restored backup that lacks acknowledged writes (`may_be_restored`). It could also
+/// lack only unacknowledged writes, as after a power loss, so this master leaves only if the member can take over.
+/// `next_offset` is one-based, as in PSYNC.
 pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
     let Server { sync_replication: Some(sync), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let register = sync.stored.own();
     let Some(replica) = introduction else { return };
     let Some(record) = register.active() else { return };
+    // `is_eligible` means that the replica's configuration allows its promotion. If the replica has promised a term
+    // that this master does not know, `record` may be outdated, and does not prove that the replica is still a member.
     let can_take_over = replica.is_eligible && record.has_member(replica.copy) && replica.promised <= register.promised;
     // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
@@ -618,6 +638,7 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
     let introduction = cx.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
     // A replica names a shard only if it knows an in-sync record.
     let member = introduction.filter(|introduction| !introduction.shard.is_empty());
+    // `is_limited` is set only on a master that has an in-sync set or has `sync-replication` enabled.
     let Some(sync) = cx.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_limited) else {
         return Ok(());
     };
@@ -626,6 +647,7 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
         // If the requester is a former master, it has stepped down, so the lease granted to it need not be waited out.
         sync.follower.release(member.copy, member.promised);
         if member.is_eligible && sync.record().is_some_and(|record| record.has_member(member.copy)) {
+            // This member could take over, so the shard is not abandoned (`is_abandoned`).
             sync.timers.member_seen_at = cx.now.mono;
         }
         is_superseded = sync.proposer.term().is_some_and(|term| member.promised > term);
@@ -645,6 +667,8 @@ pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), Comm
         }
     };
     // The remaining checks only choose the error: TRYAGAIN if this master is about to hold the record.
+    // `recovery::handle_psync` runs before this check, and may just have recorded a sponsor. Once the sponsor has
+    // promised this master's term, this master may add itself to the record.
     let is_sponsored = sync.sponsor.is_some_and(|contact| {
         let is_from_this_turn = contact.heard_at >= cx.now.mono;
         is_from_this_turn && Some(contact.sponsor.promised) == sync.proposer.term()

@@ -91,22 +91,24 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.wake();
     if !server.config.sync_replication && server.cluster.is_none() && sync.stored.own().record.is_none() {
-        // Discard the stored term, which only recorded that a replica had reported an in-sync set.
+        // Discard the stored term. Without a record, it makes a starting master wait for the sentinels with no timeout
+        // (`master::update_discovery`).
         let removed = sync.stored.registers.remove(&sync.stored.shard);
         if removed.is_some() {
             sync.saving.is_needed = true;
         }
     }
     if is_switched && !sync.is_leading {
+        // Restart the timeouts of a node that does not hold the record yet, and ask the voters for it immediately.
         sync.began_at = now;
         sync.proposer.ask_now(now);
         master::update_admission(server, now);
     }
 }
 
-/// Called when the server has become a master or a replica, before it executes another request. Abandons the term and
-/// all other state of the former role. A new replica also closes the clients that await a commit, because the outcome
-/// of their writes is unknown.
+/// Abandons the term and all other state of this node's former role, and recomputes which requests may run. A replica
+/// also closes the clients that await a commit, because the outcome of their writes is unknown. Called before the next
+/// request runs, after a role change, at startup, and when a master leaves the in-sync set.
 pub(crate) fn update_write_restrictions(server: &mut Server) {
     if server.sync_replication.is_none() {
         return;
@@ -158,6 +160,8 @@ pub fn note_slot_change(
     if !sync.has_in_sync_set() {
         return;
     }
+    // The save runs in the background. `has_changed_slots` makes the node note which version of nodes.conf to wait for,
+    // and `awaits_nodes_conf` blocks acknowledgements until that version is written.
     cluster.save_config(now);
     sync.has_changed_slots = true;
     sync.awaits_nodes_conf = true;
@@ -169,7 +173,8 @@ pub fn note_slot_change(
     }
 }
 
-/// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
+/// Whether this is a master with an in-sync set for which a forced takeover may be a remedy: it is not `Active`, even
+/// if only briefly, or its voters or the other shard of a slot transfer do not answer.
 pub fn is_stuck(server: &Server) -> bool {
     let Some(sync) = server.sync_replication.as_deref() else { return false };
     if server.is_replica() || !sync.has_in_sync_set() {

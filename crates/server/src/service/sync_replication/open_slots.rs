@@ -52,6 +52,7 @@ pub fn begin(
     if !slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, &peer) {
         return None;
     }
+    // The source acts as if the target had requested the slot. A target sends its request in `advance_wait`.
     if is_source {
         handle_request(cx, &peer, slot);
     }
@@ -94,6 +95,7 @@ pub(super) fn new_offers(
         peer != own_shard && !is_listed && may_transfer(slot_moves, keyspace, cluster, *slot, peer)
     });
     let offer = |(slot, peer): (&Slot, &String)| Transfer {
+        // Shards match transfers by name. The record's version distinguishes repeated offers of the same slot.
         name: format!("{NAME_PREFIX}{slot}-{own_shard}-{}-{}", record.version.term.number, record.version.serial),
         peer: peer.clone(),
         slots: vec![(slot.index() as u16, slot.index() as u16)],
@@ -139,6 +141,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
 /// the client stays blocked.
 fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool {
     let blocked = server.clients.get(wait.client).and_then(|client| client.blocked.as_ref());
+    // The client may have timed out or disconnected. The timeout reply identifies a block that `begin` has created.
     let is_waiting = blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotNotTransferred);
     if !is_waiting {
         return false;

@@ -59,6 +59,7 @@ pub(crate) fn has_stale_fsync_claim(server: &Server) -> bool {
 /// Under `appendfsync always` this takes two steps: the end of the AOF is noted, and becomes the proof once it is
 /// fsynced.
 pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
+    // Keep the previous process's proof until the data files are loaded.
     if !cx.persistence.has_started {
         return;
     }
@@ -79,7 +80,8 @@ pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
     }
 
     let Some(pending) = sync.saving.next_mark else { return };
-    // On an idle server the mark's epoch does not end. It is then enough that all earlier writes are fsynced.
+    // An epoch is a batch of propagated writes, so on an idle server the mark's epoch does not end. It is then enough
+    // that no write awaits an fsync, no fsync is running, and every epoch that has ended is released.
     let is_aof_idle = !aof.unsynced && aof.syncing_since.is_none();
     let is_all_fsynced = is_aof_idle && aof.is_released(pending.epoch, cx.propagation.ended_epoch());
     let is_mark_fsynced = aof.released >= pending.epoch || is_all_fsynced;
@@ -111,7 +113,8 @@ fn base_seq(manifest: &Manifest) -> u64 {
     manifest.base.as_ref().map_or(0, |base| base.seq)
 }
 
-/// The proof for the data files written at shutdown. `has_saved` means that the shutdown has saved the RDB file.
+/// The proof for the data files written at shutdown. `has_saved` means that the shutdown has saved the RDB file. The
+/// caller must have waited for the AOF's pending disk operations.
 pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof> {
     if cx.config.appendonly {
         return mark(&cx.persistence.aof).map(Proof::AofClosed);
@@ -131,7 +134,8 @@ pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
         AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.manifest.files().map(|file| size(&file.name)).sum() };
     let loads_aof = server.config.appendonly && !aof.manifest.is_empty();
     match proof {
-        // The server kept running after this mark, so the AOF may have grown or been rewritten since.
+        // The server kept running after this mark, so the AOF may have grown or been rewritten since. Marks compare by
+        // `base_seq` first, so a rewritten AOF is greater even if it is smaller.
         Proof::AofAlways(mark) => loads_aof && found >= *mark,
         // This mark was taken at shutdown, so the base file must still be the same.
         Proof::AofClosed(mark) => loads_aof && found >= *mark && found.base_seq == mark.base_seq,

@@ -26,6 +26,7 @@ const MEMBER_SILENCE_US: u64 = 2_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`. Returns an event if this master
 /// must copy that replica's data. If this master has those data already, it records the replica as its sponsor.
+/// `offset` is None if the request names no position, as in `PSYNC ? -1`.
 #[must_use]
 pub fn handle_psync(
     cx: &mut SyncContext<'_>,
@@ -46,6 +47,7 @@ pub fn handle_psync(
         postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
         return None;
     }
+    // The member sends no checksum while it cannot be a sponsor (`sponsored_slots`).
     let has_same_slots = member.sponsored_slots == Some(slots_checksum(cx.cluster.as_deref()));
     if !has_same_slots || now < sync.timers.recovery_at || !is_needed(cx, now) {
         return None;
@@ -53,6 +55,7 @@ pub fn handle_psync(
     let has_members_data = offset.is_some_and(|offset| cx.replication.includes(replid, offset));
     // If a replicated command has failed here, this node may lack a write that its offset includes.
     if cx.replication.has_failed_command || !has_members_data {
+        // `copy_at` delays the retry of a failed copy, and any copy while this master has a sponsor.
         if now < sync.timers.copy_at {
             return None;
         }
@@ -70,7 +73,8 @@ pub fn handle_psync(
     None
 }
 
-/// Whether this node must recover: the voters regard it as the master, but it is outside the in-sync set.
+/// Whether this node must recover: the voters regard it as the master, but it is outside the in-sync set. A node that
+/// is shutting down, or has `sync-replication` disabled, does not recover.
 fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     cx.config.sync_replication
         && cx.shutdown_wait.is_none()
@@ -121,7 +125,8 @@ pub(super) fn sponsored_slots(
     debug: &DebugSwitches,
 ) -> Option<u64> {
     let saving = &sync_replication?.saving;
-    // `registers_number` is the version of the state file that contains the newest promise.
+    // `registers_number` is the version of the state file that contains the newest promise. `is_needed` means that some
+    // change has not been submitted for writing yet.
     let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
     let has_open_slots = cluster.is_some_and(|cluster| {
         let (is_migrating, is_importing) = cluster.has_open_slots();
@@ -147,10 +152,12 @@ pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
     let Some(sync) = cx.sync_replication.as_deref() else { return false };
     let Some(requester) = cx.replication.replicas.get(client.0) else { return false };
     let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == sync.stored.shard);
+    // `offers` holds what the requester has announced in its handshake.
     let is_admitted =
         requester.offers.is_recovering && is_same_shard && super::is_member(cx.sync_replication.as_deref(), cx.debug);
     if is_admitted {
-        // The next PSYNC must name the replication history under which the data is sent now.
+        // This replica's next PSYNC must name the replication ID under which it sends the data now. Without
+        // `has_history` it would name none, and with `restored_db` it could name the older ID from its data files.
         cx.replication.has_history = true;
         cx.replication.restored_db = None;
     }

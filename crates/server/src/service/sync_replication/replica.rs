@@ -21,7 +21,7 @@ use super::{proof, recovery, state_file, status, voting};
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
 /// A replica relies on the voters' answers for this long.
 const SURVEY_TRUST_US: u64 = 2_000_000;
-/// A restarted replica that has been in contact with its master for this long no longer depends on the files that it
+/// This long after its start, a replica that is in contact with its master no longer depends on the files that it
 /// loaded.
 const CAUGHT_UP_US: u64 = 10_000_000;
 
@@ -29,6 +29,7 @@ const CAUGHT_UP_US: u64 = 10_000_000;
 pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
     let must_ask = !has_master_contact(cx, now) && cx.has_in_sync_set();
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
+    // `began_at` is when this node last started, changed its role, or had `sync-replication` set.
     let has_caught_up = !must_ask && now.since(sync.began_at) >= CAUGHT_UP_US;
     if has_caught_up {
         sync.may_be_restored = false;
@@ -106,6 +107,8 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
         }
         voting::join_shard(sync, heartbeat.shard);
     }
+    // A replica asks the voters only while its master is silent. On new contact, `wake` schedules a `step`, which stops
+    // asking and updates the status.
     let is_new_contact = sync.proposer.is_asking() || sync.follower.heard_on(Some(link)).is_none();
     sync.follower.handle_heartbeat(now, link, heartbeat.copy, heartbeat.register.promised, heartbeat.stamp);
     if is_new_contact {
@@ -114,7 +117,8 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
     voting::merge_own(cx.sync_replication.as_deref_mut(), &heartbeat.register);
 }
 
-/// The acknowledgement to send, if one is due.
+/// The acknowledgement to send, if the offset or the latest heartbeat has changed since the last one. It then counts as
+/// sent.
 pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
     let saving = &cx.sync_replication.as_ref()?.saving;
     let master = cx.replication.master.as_ref()?;

@@ -54,6 +54,7 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
         }
         Err(error) => return Err(format!("Cannot read {}: {}", path.display(), reason(&error))),
     };
+    // The file on disk keeps this claim until it is rewritten, even if the proof is discarded below.
     let claim = claim_of(&stored);
     let is_proven = stored.proof.as_ref().is_some_and(|proof| proof::holds(server, proof));
     // `keeps` is always true outside the simulator.
@@ -77,6 +78,7 @@ pub(super) fn open(cx: &mut SyncContext<'_>) {
         return;
     }
     let rng = &mut *cx.rng;
+    // The IDs identify this state file as a voter, this node's data as a member, and the shard.
     let stored = Stored::new(StoreId(rng.next_u64()), CopyId(rng.next_u64()), rng.hex_digits(40));
     if let Err(why) = install(cx, stored, DataClaim::Nothing) {
         log::warning(&why);
@@ -87,9 +89,12 @@ pub(super) fn open(cx: &mut SyncContext<'_>) {
 fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
     let path = path(cx);
     let now = cx.now.mono;
+    // The last argument names, for the log, what is blocked while the file cannot be written.
     let file = StateFile::open(cx.host, "sync-state", path, "Changes of in-sync sets").map_err(|error| {
         format!("Cannot start the thread for the state of synchronous replication: {}", reason(&error))
     })?;
+    // Version 0 stands for what is on disk now. Messages in the outbox wait for version 1, the first that this process
+    // writes.
     let saving = Saving {
         file,
         is_needed: true,
@@ -117,6 +122,7 @@ fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Resu
         wants_takeover: false,
         sponsor: None,
         failed_source: None,
+        // During startup, a master's requests wait while it asks the voters whether its shard has an in-sync set.
         is_starting: !cx.persistence.has_started,
         // This claim remains after a crash, and a recently restored backup of the AOF could satisfy it too.
         may_be_restored: matches!(on_disk, DataClaim::Fsynced(_)),
@@ -146,6 +152,8 @@ fn path(cx: &SyncContext<'_>) -> PathBuf {
     cx.host.disk().absolute(Path::new(&name))
 }
 
+/// What `stored` claims about this node's acknowledged writes: nothing, that each one is fsynced, or that the files
+/// written at shutdown contain them all.
 fn claim_of(stored: &Stored) -> DataClaim {
     match stored.proof {
         None => DataClaim::Nothing,

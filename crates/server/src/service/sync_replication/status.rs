@@ -51,14 +51,15 @@ fn is_overdue(server: &Server, since: Option<MonoTime>, now: MonoTime) -> bool {
 }
 
 /// Derives a master's state and its reason. `admission.is_limited` means that synchronous replication applies to this
-/// master, and `admission.is_open` that it holds the in-sync record or needs none.
+/// master, and `admission.is_open` that it holds the in-sync record or needs none. An `Inactive` master replicates
+/// asynchronously. An `Unguaranteed` one waits for its replicas, but cannot give the full guarantee.
 fn master_status(server: &Server, sync: &SyncReplication, now: MonoTime, electors: &[Elector]) -> Status {
     if !sync.admission.is_limited {
         return Status { state: State::Off, reason: String::new() };
     }
     let is_blocked = sync.blocked_since.is_some();
-    // Each attempt to copy a member's data resets `blocked_since`, so after a failed copy the master counts as down
-    // without waiting.
+    // `failed_source` is the member whose data this master has failed to copy in a recovery. Each attempt resets
+    // `blocked_since`, so after a failed copy the master counts as down without waiting.
     let has_failed_recovery = is_blocked && sync.failed_source.is_some();
     let is_down = is_overdue(server, sync.blocked_since, now) || has_failed_recovery;
     let blocked_state = if is_down { State::Down } else { State::Waiting };
@@ -155,6 +156,8 @@ fn blocked_reason(server: &Server, sync: &SyncReplication, record: &Record, now:
 
 /// Explains why the shard's first in-sync record, which needs an answer from every voter, does not exist yet.
 fn inactive_reason(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
+    // No request is sent to the voters before this process has written the state file once. This reason also appears
+    // while that first write is still in flight.
     if sync.saving.file.written() == 0 {
         return "the state file cannot be written".to_owned();
     }
@@ -180,6 +183,7 @@ fn replica_status(cx: &SyncContext<'_>, now: MonoTime) -> Status {
         }
         return Status { state: State::Off, reason: String::new() };
     };
+    // A master outside the in-sync set is temporarily a replica while it recovers a member's data.
     if cx.replication.is_recovering() {
         return Status { state: State::Waiting, reason: "copying the data of a member".to_owned() };
     }

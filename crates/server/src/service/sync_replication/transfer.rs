@@ -32,6 +32,7 @@ pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, 
     let is_in_peer_record = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
     let is_in_own_record = sync.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
     let known = sync.transfers.announced.get(&shard);
+    // A stored record is updated even if no transfer remains, so that its withdrawn offers disappear.
     let is_relevant = is_in_peer_record || is_in_own_record || known.is_some();
     let is_newer = known.is_none_or(|known| known.version < record.version);
     if is_relevant && is_newer {
@@ -78,6 +79,8 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     transfers
 }
 
+/// Aborts the atomic export with this name. There is none if the offer completes a key-by-key migration, or was made by
+/// a former master.
 fn abort_refused_export(server: &mut Server, name: &str) {
     let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == name);
     if let Some((&number, _)) = found {
@@ -109,6 +112,8 @@ fn is_participant(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, sha
             && node.master.and_then(|master| nodes.get(master)).is_none_or(|master| master.shard_id == node.shard_id)
     };
     let has_nodes = nodes.iter().any(|(_, node)| is_in_shard(node));
+    // A register holds a shard's newest known record, which is `active()` while the shard has an in-sync set. A shard
+    // whose register is unknown here is assumed to take part.
     let is_asynchronous = sync.stored.registers.get(shard).is_some_and(|register| register.active().is_none());
     has_nodes && !is_asynchronous
 }
@@ -174,7 +179,8 @@ struct ReceivedOffer {
 }
 
 /// Decides whether to take or refuse each slot transfer offered to this shard, except the transfers named in `listed`,
-/// which already have an entry in its record. Returns the new entries.
+/// which already have an entry in its record. Returns the new entries. Also finishes the offers' atomic imports, and
+/// leaves each such offer undecided until that is durable.
 fn decide_offers(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
     sync.transfers.finishing.retain(|name, _| !listed.contains(name));
@@ -233,6 +239,8 @@ fn ready_import(slot_moves: &SlotMigrations, name: &str) -> Option<u64> {
 /// Whether the writes of `epoch` are on the in-sync replicas, and on disk if replies wait for that.
 fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
     let aof = &server.persistence.aof;
+    // An epoch is a batch of writes, and ends when they are passed to the AOF and the replication log. With propagation
+    // disabled, nothing is buffered, so there is no end to wait for.
     let has_ended = epoch < server.propagation.epoch() || !server.propagation.enabled;
     has_ended && server.is_committed(epoch) && aof.is_released(epoch, server.propagation.ended_epoch())
 }
@@ -266,8 +274,8 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
     if !missing.is_empty() {
         cluster.claim_slots(now, &missing);
     }
-    // Renew the claim, because a replica of the source may have been elected meanwhile. The voters have reported that
-    // replica's epoch by now.
+    // When the last `Taken` entry is gone, make sure that this master's claim has the highest config epoch, because a
+    // replica of the source may have been elected meanwhile. The voters have reported that replica's epoch by now.
     let has_last_transfer_ended = sync.transfers.had_taken && taken.is_none();
     sync.transfers.had_taken = taken.is_some();
     if has_last_transfer_ended {
@@ -282,6 +290,7 @@ pub(super) fn announce_ended_offers(cx: &mut SyncContext<'_>, before: &Record, c
         let nodes = cx.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
         let targets = nodes.filter(|node| node.is_master() && node.shard_id.as_str() == transfer.peer);
         for target in targets.map(|node| node.id.to_string()).collect::<Vec<_>>() {
+            // The request carries this shard's record, which the target passes to `note_committed`.
             voting::request(cx, Recipient::Node(target));
         }
     }

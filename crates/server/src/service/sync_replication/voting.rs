@@ -48,7 +48,8 @@ const OUTBOX_MAX: usize = 4096;
 /// The reply of a cluster node. Unlike a sentinel's reply, it carries no `SentinelView`.
 const CLUSTER_REPLY: Kind = Kind::Reply(None);
 
-/// Keeps the name of a cluster node's shard up to date.
+/// Adopts a cluster node's current shard ID. A change resets the proposer, whose term and answers concern the former
+/// shard.
 pub(super) fn follow_shard(cx: &mut SyncContext<'_>) {
     if let (Some(sync), Some(cluster)) = (cx.sync_replication.as_deref_mut(), cx.cluster.as_deref())
         && sync.stored.shard != cluster.nodes().myself().shard_id.as_str()
@@ -78,7 +79,8 @@ fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
     let has_changed = sync.stored.merge(shard, register);
     if has_changed {
         if shard == sync.stored.shard {
-            // The change shows that the shard is still active, so it must not count as abandoned.
+            // The change shows that the shard is still active, so it must not count as abandoned
+            // (`master::is_abandoned`). The time of the latest step approximates the current time.
             sync.timers.member_seen_at = sync.timers.stepped_at;
         }
         sync.saving.note_register_change();
@@ -91,6 +93,7 @@ fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
     let id = match (&cx.cluster, &cx.sentinel) {
         (Some(cluster), _) => cluster.nodes().myself().id.as_str(),
         (None, Some(sentinel)) => sentinel.id(),
+        // A server under Sentinel is not a voter, so a placeholder name is enough.
         (None, None) => "server",
     };
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
@@ -115,6 +118,8 @@ pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
         return;
     }
     let has_transfers = sync.record().is_some_and(|record| !record.transfers.is_empty());
+    // Urgent requests repeat quickly even if no answer is needed. They drive slot transfers and the failover at
+    // shutdown.
     let is_urgent = has_transfers || now < sync.timers.shutdown_failover_until;
     let is_due = sync.proposer.poll_ask(now, is_urgent);
     if is_due {
@@ -132,6 +137,7 @@ pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
     let is_excluded = is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug) || wants_replacement;
     let Some(sync) = &*cx.sync_replication else { return };
     let version = sync.stored.own().version();
+    // The other shard of a slot transfer acts on the record only if it is committed, that is, stored by a quorum.
     let is_committed = sync.proposer.committed().is_some_and(|record| Some(record.version) == version);
     send(cx, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
@@ -184,7 +190,9 @@ pub(super) fn request_slot(cx: &mut SyncContext<'_>, source: &NodeId, slot: Slot
     }
 }
 
-/// Is this a master that a quorum has shown to be outside the in-sync set?
+/// Is this a master that a quorum has shown to be outside the in-sync set? False during a forced takeover, which makes
+/// this master the only member. The operator can force one, and the master does so itself if its shard is empty or
+/// abandoned (`master::advance_proposer`).
 pub(super) fn is_excluded(
     sync_replication: Option<&SyncReplication>,
     replication: &Replication,
@@ -245,7 +253,8 @@ fn send_on_bus(server: &mut Server, nodes: &[NodeId], message: &Message) {
     }
 }
 
-/// The recipients of a register: the nodes whose reply is needed, and those that are not known to have it.
+/// The cluster nodes that receive a register: the voters, while their replies are needed. A master adds the nodes that
+/// are not known to have its record, and the masters of the shards with which it is transferring slots.
 fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
     let Some(sync) = &server.sync_replication else { return Vec::new() };
     let Some(cluster) = &server.cluster else { return Vec::new() };
@@ -283,7 +292,8 @@ fn count_answer(sync: Option<&mut SyncReplication>, message: &Message, now: Mono
     }
 }
 
-/// Stores the register of a message. False if that would exceed `SHARDS_MAX`.
+/// Stores the register of a message. False if that would exceed `SHARDS_MAX`. Creates `cx.sync_replication` if needed,
+/// because a node votes regardless of its own `sync-replication` setting.
 fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
     state_file::open(cx);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return false };
@@ -311,6 +321,7 @@ pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8
             if is_committed && let Some(record) = message.register.record {
                 let awaits_confirmation =
                     transfer::note_committed(cx.sync_replication.as_deref_mut(), message.shard, record);
+                // The sender lists a slot transfer with this shard, which lists none, so it needs this shard's record.
                 if awaits_confirmation {
                     request(cx, Recipient::Node(sender.to_string()));
                 }
@@ -424,6 +435,8 @@ fn sentinel_electors(sync: &SyncReplication, now: MonoTime) -> Vec<Elector> {
     for (name, is_up) in sentinel_views(sync, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
         *reachable.entry(name).or_default() |= is_up;
     }
+    // Sentinels get time to answer after this node has started, changed its role, begun to lead, or had
+    // `sync-replication` set (`began_at`).
     let has_had_time = now.since(sync.began_at) >= SENTINEL_TRUST_US;
     let is_live =
         |name: &str| sync.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
@@ -434,6 +447,7 @@ fn sentinel_electors(sync: &SyncReplication, now: MonoTime) -> Vec<Elector> {
     for (name, is_up) in reachable {
         let is_listed = sync.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
         // A sentinel that its peers can reach, but that has never answered this server, does not support the protocol.
+        // A listed voter must have answered some master of this shard.
         let has_answered = is_listed || sync.proposer.answers().contains_key(name);
         let is_unsupported = is_up && has_had_time && !has_answered;
         let is_still_needed = is_listed && !has_enough;
@@ -445,7 +459,7 @@ fn sentinel_electors(sync: &SyncReplication, now: MonoTime) -> Vec<Elector> {
     electors
 }
 
-/// Can this sentinel reach a majority of the voters of the master's in-sync set? True if it has none.
+/// Can this sentinel reach a majority of the voters in the group's in-sync record? True if it knows of no in-sync set.
 pub fn reaches_voters(server: &Server, group: &str) -> bool {
     let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return true };
     let record = sync.stored.shards.get(group).and_then(|shard| sync.stored.registers.get(shard)?.active());
@@ -473,8 +487,8 @@ fn sentinel_views(sync: &SyncReplication, now: MonoTime) -> impl Iterator<Item =
 pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, now: MonoTime) -> bool {
     if let Some(cluster) = cluster {
         let myself = cluster.nodes().myself();
-        // A former master may still own slots that its successor has not claimed, so owning slots is not enough to be a
-        // rival.
+        // If this node has no slots, any master of its shard that has slots outranks it. If both have slots, the other
+        // may be a former master with leftover slots, so it also needs a higher config epoch and must not have failed.
         let outranks = |node: &Node| {
             let is_newer_master = node.config_epoch > myself.config_epoch && !node.flags.has(NodeFlags::FAIL);
             !myself.is_voter() || is_newer_master
