@@ -212,20 +212,22 @@ impl Cluster {
     /// Adds the part of a heartbeat's status that depends on the receiver: whether it is in sync with this master,
     /// whether this node has recently voted to replace it early, and whether its master has exited or is still linked.
     pub(super) fn add_receiver_status(&self, status: &mut Status, receiver: NodeKey) {
-        let Some(replica) = self.nodes.get(receiver) else { return };
-        let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
+        let Some(node) = self.nodes.get(receiver) else { return };
+        let is_in_sync = node.process.is_in_sync && self.nodes.myself().is_master();
         // `REPLACED_EARLY` lets a former master take over again if its successor fails, which must not discard writes
         // that the successor has persisted. The former master may never hear from its successor, so the voters check
         // that on its behalf.
-        let is_last_resort = |EarlyVote { at, successor }| {
-            self.now.mono.since(at) < self.settings.node_timeout_us()
-                && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())
+        let allows_takeover = |EarlyVote { at, successor }| {
+            let is_vote_recent = self.now.mono.since(at) < self.settings.node_timeout_us();
+            let lacks_saved_writes =
+                self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes());
+            is_vote_recent && lacks_saved_writes
         };
         status.flags = status
             .flags
             .or_if(StatusFlags::IN_SYNC, is_in_sync)
-            .or_if(StatusFlags::REPLACED_EARLY, replica.process.replaced_early.is_some_and(is_last_resort));
-        if let Some(master) = replica.master.filter(|key| *key != MYSELF).and_then(|key| self.nodes.get(key)) {
+            .or_if(StatusFlags::REPLACED_EARLY, node.process.replaced_early.is_some_and(allows_takeover));
+        if let Some(master) = node.master.filter(|key| *key != MYSELF).and_then(|key| self.nodes.get(key)) {
             status.master_run = self.exited_run(master);
             let has_exited = status.master_run.is_some();
             status.flags = status

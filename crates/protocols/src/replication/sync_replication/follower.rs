@@ -83,7 +83,8 @@ impl Follower {
     }
 
     /// Ends the lease granted to the former master `master`, which has introduced itself as a replica. The lease stays
-    /// if its term is higher than `promised`, the term that the former master has promised.
+    /// if its term is higher than `promised`, the highest term that the former master knew at its introduction. Such a
+    /// lease is newer than the introduction, so that server may be a master again.
     pub fn release(&mut self, master: CopyId, promised: Term) {
         if self.leases.get(&master).is_some_and(|lease| lease.term <= promised) {
             self.leases.remove(&master);

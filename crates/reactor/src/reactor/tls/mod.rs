@@ -186,7 +186,7 @@ impl<'a> TlsSettings<'a> {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
         };
-        // Nodes know each other by address, so no host name is sent.
+        // Nodes know each other by address, so no host name is sent. The subcommands enable SNI on their copy.
         client.enable_sni = false;
         Ok(Arc::new(client))
     }

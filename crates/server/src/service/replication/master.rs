@@ -398,6 +398,7 @@ pub fn send_stream(
     if !is_streaming || has_earlier_output || client.flags.has(ClientFlags::CLOSING) {
         return None;
     }
+    // The unsent stream may use a command or data type that this replica's version lacks.
     if !replica.blocking_features(log).is_empty() {
         // The replica would skip a write. `wake_replicas` disconnects it.
         return None;
@@ -425,6 +426,7 @@ pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
     let id = client.id;
     let is_master = replication.master.is_none();
     let Some(replica) = replication.replicas.get_mut(id.0) else { return };
+    // The unsent stream may use a command or data type that this replica's version lacks.
     if !replica.blocking_features(&replication.log).is_empty() {
         // The replica would skip a write. `wake_replicas` disconnects it.
         return;

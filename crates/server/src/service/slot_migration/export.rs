@@ -994,9 +994,9 @@ pub fn cron(server: &mut Server) {
     for number in numbers {
         let Some(export) = server.slot_moves.exports.get(&number) else { continue };
         // The target may claim granted slots even without the link. An offer does not count, because the in-sync
-        // record freezes its slots.
-        let is_granted = export.granted_at.is_some();
-        if !is_granted && is_killed(server, export.client) {
+        // record keeps its slots frozen even if the export is aborted.
+        let is_granted_by_message = export.granted_at.is_some();
+        if !is_granted_by_message && is_killed(server, export.client) {
             abort(server, number, LOST_TARGET);
         } else if export.is_offered {
             // An offer has no timeout: only the in-sync record of the target's shard resolves it.

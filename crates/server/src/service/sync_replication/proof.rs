@@ -83,8 +83,9 @@ pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
     // An epoch is a batch of propagated writes, so on an idle server the mark's epoch does not end. It is then enough
     // that no write awaits an fsync, no fsync is running, and every epoch that has ended is released.
     let is_aof_idle = !aof.unsynced && aof.syncing_since.is_none();
-    let is_all_fsynced = is_aof_idle && aof.is_released(pending.epoch, cx.propagation.ended_epoch());
-    let is_mark_fsynced = aof.released >= pending.epoch || is_all_fsynced;
+    let are_ended_epochs_released = aof.is_released(pending.epoch, cx.propagation.ended_epoch());
+    let is_mark_epoch_released = aof.released >= pending.epoch;
+    let is_mark_fsynced = is_mark_epoch_released || (is_aof_idle && are_ended_epochs_released);
     // `Trust::Good` means that no failure to write or fsync the AOF is unresolved.
     if is_mark_fsynced && aof.trust == Trust::Good {
         sync.saving.next_mark = None;

@@ -156,9 +156,11 @@ fn sync_buffer_bytes_max(config: &Config) -> usize {
 }
 
 /// Should this link to the master be read? Not while a snapshot is loading, or while too many commands await execution.
+/// The stream of a dual-channel sync is the exception.
 pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
     let is_dual_channel = master.early.way.is_some();
+    // After the transfer, only the stream's link is left, and it is `Master::link` again.
     let is_loading_dual_channel = master.phase == Phase::Loading && is_dual_channel;
     // A dual-channel sync keeps reading the stream during the transfer and the load, until its buffer is full.
     if master.early.link == Some(link) || is_loading_dual_channel {
