@@ -699,7 +699,7 @@ impl Cluster {
                 Extension::HumanName(name) if check_human_nodename(name.as_bytes()).is_ok() => human_name = name,
                 Extension::Forgotten(id, seconds) => self.handle_forgotten_node(sender, id, seconds),
                 Extension::ShardId(id) if id.is_valid() => shard_id = Some(id),
-                // One extension type means the client IPv4 address in Valkey, and the internal secret in Redis 8.
+                // Extension type 4 means the client IPv4 address in Valkey, and the internal secret in Redis 8.
                 Extension::Ambiguous(data) if speaks_valkey => {
                     let end = memchr::memchr(0, &data).unwrap_or(data.len());
                     client.ipv4 = String::from_utf8_lossy(&data[..end]).into_owned();

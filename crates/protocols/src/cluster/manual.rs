@@ -55,7 +55,7 @@ struct Replica {
     revocation: Option<Revocation>,
 }
 
-/// What a replica knows about its master's right to revoke the failover.
+/// A replica's record of its master's right to revoke the failover.
 #[derive(Clone, Copy, Debug)]
 struct Revocation {
     /// The master's configuration epoch during its pause. It resumes writes only with a higher one.

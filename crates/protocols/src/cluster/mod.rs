@@ -173,7 +173,7 @@ enum SaveNeed {
     Synced,
 }
 
-/// What shows whether a node's claim has changed.
+/// The epoch and slot count, which show whether a node's claim has changed.
 #[derive(Clone, Copy, Debug)]
 struct ClaimVersion {
     config_epoch: u64,

@@ -303,8 +303,8 @@ impl Cluster {
             }
         }
         // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
-        // That is possible without steady contact with a majority of the masters, or while the outcome of a failover is
-        // unsettled (a *dispute*).
+        // A replacement is possible without steady contact with a majority of the masters, or while the outcome of a
+        // failover is unsettled (a *dispute*).
         let may_be_replaced = !self.is_up_to_date(self.now) || self.open_dispute().is_some();
         if !self.nodes.myself().is_master() || may_be_replaced {
             return;
