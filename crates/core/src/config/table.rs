@@ -571,6 +571,8 @@ directives! {
         settings {
             /// After a restart that was covered by a fast or graceful failover, return the role to the former master.
             "cluster-failback" => cluster_failback: bool = true, MODIFIABLE;
+            /// Milliseconds within which a restarted master must be back to get its role again (0 is cluster-node-timeout).
+            "cluster-failback-window" => cluster_failback_window: u32 = 0, MODIFIABLE, int(0, INT_MAX);
         }
     }
     section "Scripting and monitoring" {
