@@ -26,6 +26,7 @@ enum Outcome {
 #[derive(Debug)]
 struct Operation {
     shard: usize,
+    node: usize,
     is_write: bool,
     sent_us: u64,
     answered_us: u64,
@@ -45,13 +46,63 @@ struct Client {
 pub struct History {
     clients: Vec<Client>,
     operations: Vec<Operation>,
+    /// The longest pause between two operations of a client.
+    pause_us_max: u64,
 }
 
 impl History {
     pub fn new() -> History {
         let client =
             |number| Client { shard: number % 3, node: number % 3, connection: None, pending: None, next_us: 0 };
-        History { clients: (0..3 * CLIENTS_PER_KEY).map(client).collect(), operations: Vec::new() }
+        History {
+            clients: (0..3 * CLIENTS_PER_KEY).map(client).collect(),
+            operations: Vec::new(),
+            pause_us_max: 250_000,
+        }
+    }
+
+    /// A load that takes little time to simulate: one slow client for each of the first `shards` keys.
+    pub fn light(shards: usize) -> History {
+        let mut history = History { pause_us_max: 800_000, ..History::new() };
+        history.clients.truncate(shards);
+        history
+    }
+
+    /// Makes the first client send its next operation without a pause.
+    pub fn hurry(&mut self) {
+        self.clients[0].next_us = 0;
+    }
+
+    /// Sends a write to each node. True if one of them acknowledges it within `ms`.
+    pub fn probe(&mut self, world: &mut World, shard: usize, nodes: &[usize], ms: u64) -> bool {
+        let first = self.operations.len();
+        let mut probes = Vec::new();
+        for &node in nodes {
+            let Some(connection) = world.connect(node) else { continue };
+            let index = self.operations.len();
+            world.send(connection, &request(&["RPUSH", KEYS[shard], &index.to_string()]));
+            let sent_us = world.now_us;
+            self.operations.push(Operation {
+                shard,
+                node,
+                is_write: true,
+                sent_us,
+                answered_us: 0,
+                outcome: Outcome::Unknown,
+            });
+            probes.push(Client { shard, node, connection: Some(connection), pending: Some(index), next_us: 0 });
+        }
+        let is_acknowledged = |operation: &Operation| matches!(operation.outcome, Outcome::Length(_));
+        world.run_until(ms, |world| {
+            for client in probes.iter_mut().chain(&mut self.clients) {
+                client.take_reply(world, &mut self.operations);
+            }
+            self.operations[first..].iter().any(is_acknowledged)
+        });
+        for connection in probes.iter().filter_map(|probe| probe.connection) {
+            world.leave(connection);
+        }
+        self.operations[first..].iter().any(is_acknowledged)
     }
 
     /// Runs under load for the given time.
@@ -64,7 +115,7 @@ impl History {
         world.run_until(ms, |world| {
             for client in &mut self.clients {
                 client.take_reply(world, &mut self.operations);
-                client.send_next(world, &mut self.operations);
+                client.send_next(world, &mut self.operations, self.pause_us_max);
             }
             is_so(world)
         })
@@ -100,6 +151,16 @@ impl History {
         shard: usize,
         is_promised: impl Fn(u64) -> bool,
     ) -> Result<(), String> {
+        self.check_writes_by_node(world, shard, |_, at_us| is_promised(at_us))
+    }
+
+    /// As `check_writes`. `is_promised` also receives the node that acknowledged the write.
+    pub fn check_writes_by_node(
+        &self,
+        world: &mut World,
+        shard: usize,
+        is_promised: impl Fn(usize, u64) -> bool,
+    ) -> Result<(), String> {
         let lines = find(world, &["LRANGE", KEYS[shard], "0", "-1"].map(str::to_owned));
         let mut lengths = BTreeMap::new();
         for (length, line) in lines.iter().enumerate().skip(1) {
@@ -108,7 +169,8 @@ impl History {
                 return Err(format!("shard {shard} has write {index} twice or although it was refused"));
             }
         }
-        let promised = || self.acknowledged(shard).filter(|(_, operation, _)| is_promised(operation.answered_us));
+        let promised =
+            || self.acknowledged(shard).filter(|(_, operation, _)| is_promised(operation.node, operation.answered_us));
         let lost: Vec<u64> = promised()
             .filter(|(index, operation, length)| operation.is_write && lengths.get(index) != Some(length))
             .map(|(_, write, _)| write.answered_us / 1000)
@@ -175,7 +237,7 @@ impl Client {
         (self.pending, self.next_us) = (None, world.now_us + 30_000);
     }
 
-    fn send_next(&mut self, world: &mut World, operations: &mut Vec<Operation>) {
+    fn send_next(&mut self, world: &mut World, operations: &mut Vec<Operation>, pause_us_max: u64) {
         if self.pending.is_some() || world.now_us < self.next_us {
             return;
         }
@@ -188,8 +250,15 @@ impl Client {
         let words: &[&str] = if is_write { &["RPUSH", KEYS[self.shard], &value] } else { &["LLEN", KEYS[self.shard]] };
         world.send(connection, &request(words));
         let (shard, sent_us) = (self.shard, world.now_us);
-        operations.push(Operation { shard, is_write, sent_us, answered_us: 0, outcome: Outcome::Unknown });
-        (self.pending, self.next_us) = (Some(index), sent_us + world.rng.below(250_000));
+        operations.push(Operation {
+            shard,
+            node: self.node,
+            is_write,
+            sent_us,
+            answered_us: 0,
+            outcome: Outcome::Unknown,
+        });
+        (self.pending, self.next_us) = (Some(index), sent_us + world.rng.below(pause_us_max));
     }
 }
 
@@ -204,7 +273,14 @@ fn lost_duplicated_and_stale_operations_are_detected() {
     let first = crate::ask(&mut world, 1, &["LINDEX", KEYS[1], "0"]).expect("an element");
     crate::ask(&mut world, 1, &["RPUSH", KEYS[1], &first]);
     let (sent_us, answered_us) = (world.now_us, world.now_us);
-    history.operations.push(Operation { shard: 2, is_write: false, sent_us, answered_us, outcome: Outcome::Length(1) });
+    history.operations.push(Operation {
+        shard: 2,
+        node: 2,
+        is_write: false,
+        sent_us,
+        answered_us,
+        outcome: Outcome::Length(1),
+    });
     for (shard, word) in ["lost", "twice", "stale"].into_iter().enumerate() {
         assert!(history.check(&mut world, shard, |_| true).unwrap_err().contains(word));
     }

@@ -11,6 +11,7 @@ mod environment;
 mod episodes;
 mod failback;
 mod failover;
+mod file_faults;
 mod full_cache;
 mod handover;
 mod history;
@@ -34,6 +35,7 @@ mod silent_winner;
 mod slot_assignment;
 mod slot_events;
 mod slots;
+mod sweep;
 mod sync;
 mod world;
 

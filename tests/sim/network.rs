@@ -39,6 +39,11 @@ impl SocketId {
     fn peer(self) -> SocketId {
         SocketId(self.0 ^ 1)
     }
+
+    /// The end that opened the connection.
+    fn caller(self) -> SocketId {
+        SocketId(self.0 & !1)
+    }
 }
 
 #[derive(Debug, Hash)]
@@ -89,6 +94,8 @@ pub struct Network {
     sockets: BTreeMap<SocketId, Socket>,
     open: BTreeMap<End, SocketId>,
     rules: Vec<Rule>,
+    /// Pairs of a calling and an accepting machine. A stateful firewall drops all packets of their connections.
+    pub blocked_calls: Vec<[usize; 2]>,
     next_id: u64,
     rng: Rng,
 }
@@ -102,6 +109,7 @@ impl Network {
             sockets: BTreeMap::new(),
             open: BTreeMap::new(),
             rules: Vec::new(),
+            blocked_calls: Vec::new(),
             next_id: 0,
             rng: Rng::new(seed ^ 0x7c9),
         }
@@ -130,7 +138,23 @@ impl Network {
         self.rules.iter().find(matches).map(|rule| rule.verdict)
     }
 
+    /// The machine that has sent a socket's input, and the port that accepted the connection.
+    pub fn origin(&self, id: SocketId) -> Option<(usize, u16)> {
+        let peer = self.sockets.get(&id.peer())?;
+        Some((peer.end.node()?, peer.port))
+    }
+
+    fn is_call_blocked(&self, id: SocketId) -> bool {
+        self.blocked_calls.iter().any(|machines| {
+            let ends = [id.caller(), id.caller().peer()];
+            machines.map(Some) == ends.map(|end| self.sockets[&end].end.node())
+        })
+    }
+
     fn verdict_toward(&self, id: SocketId) -> Option<Verdict> {
+        if self.is_call_blocked(id) {
+            return Some(Verdict::Drop);
+        }
         let (socket, peer) = (&self.sockets[&id], &self.sockets[&id.peer()]);
         self.verdict(peer.end.node(), socket.end.node(), socket.port).filter(|verdict| *verdict != Verdict::Refuse)
     }

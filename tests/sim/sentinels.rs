@@ -101,8 +101,7 @@ impl Group {
     fn check(&mut self) {
         let seed = self.seed;
         let votes = Votes::of(&self.world.said);
-        let ids = (SERVERS..self.world.nodes()).map(|index| (index, id(&mut self.world, index))).collect();
-        if let Err(why) = votes.check(&ids) {
+        if let Err(why) = check_votes(&mut self.world, SERVERS) {
             panic!("seed {seed}: {why}\n{}", self.describe());
         }
         let newest = votes.promoted.last_key_value().map_or(0, |(_, master)| *master);
@@ -127,20 +126,30 @@ impl Group {
     }
 }
 
+/// Checks the elections of the sentinels, which are the machines after the first `servers`.
+pub fn check_votes(world: &mut World, servers: usize) -> Result<(), String> {
+    let ids = (servers..world.nodes()).map(|index| (index, id(world, index))).collect();
+    Votes::of(&world.said).check(&ids)
+}
+
 fn id(world: &mut World, index: usize) -> String {
     let sentinel = world.node(index).and_then(|node| node.server.sentinel.as_ref());
     sentinel.map(|sentinel| sentinel.id().to_owned()).unwrap_or_default()
 }
 
-/// The master, if all servers and sentinels are running and agree on it, and no failover is pending.
 fn is_settled(world: &mut World) -> Option<usize> {
+    settled_master(world, SERVERS)
+}
+
+/// The master, if all servers and sentinels are running and agree on it, and no failover is pending.
+pub fn settled_master(world: &mut World, servers: usize) -> Option<usize> {
     let mut told = BTreeSet::new();
-    let sentinels = world.nodes() - SERVERS;
-    for index in SERVERS..world.nodes() {
+    let sentinels = world.nodes() - servers;
+    for index in servers..world.nodes() {
         let sentinel = world.node(index)?.server.sentinel.as_ref()?;
         let fields: BTreeMap<_, _> = sentinel.master_fields(b"mymaster")?.into_iter().collect();
         let is_whole = fields["flags"] == "master"
-            && fields["num-slaves"] == (SERVERS - 1).to_string()
+            && fields["num-slaves"] == (servers - 1).to_string()
             && fields["num-other-sentinels"] == (sentinels - 1).to_string()
             && sentinel.replica_fields(b"mymaster")?.iter().all(|replica| replica.contains(&("flags", "slave".into())));
         told.insert((fields["ip"].clone(), fields["config-epoch"].clone()));
@@ -159,7 +168,7 @@ fn is_settled(world: &mut World) -> Option<usize> {
         Some(Some(followed)) => index != master && followed == (true, true),
         None => false,
     };
-    (0..SERVERS).all(|index| is_right(world, index)).then_some(master)
+    (0..servers).all(|index| is_right(world, index)).then_some(master)
 }
 
 /// The machine that has this address.

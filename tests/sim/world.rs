@@ -13,6 +13,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Once;
 use std::sync::atomic::Ordering;
 
@@ -29,7 +30,9 @@ use russet::server::{Action, ClientFlags, ClientId};
 use russet::service::replication::{ReplicationContext, in_sync, master};
 use russet::storage::alloc;
 
+use crate::file_faults::{FileFaults, State};
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
+use crate::node::interceptor::{self, Interceptor};
 use crate::node::uncounted::uncounted;
 use crate::node::{self, EPOCH_US, TestHost, file_trace};
 
@@ -42,6 +45,8 @@ const CONNECT_US: u64 = 5_000_000;
 const SYN_RETRY_US: u64 = 1_000_000;
 /// Microseconds until a node handles the results of its jobs.
 const JOB_US: u64 = 200;
+/// Microseconds between two checks whether a stalled file operation has been released.
+const STALL_POLL_US: u64 = 50_000;
 
 /// The configuration that a node is started with.
 pub const FILE: &str = "/node.conf";
@@ -62,6 +67,8 @@ enum Event {
         is_refused: bool,
     },
     Readable(SocketId),
+    /// Only the watchers run.
+    Alarm,
 }
 
 /// A node's attempt to open a link.
@@ -74,6 +81,14 @@ struct Attempt {
     host: String,
     port: u16,
     deadline_us: u64,
+}
+
+/// A segment that one node has received from another.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery {
+    pub from: usize,
+    pub to: usize,
+    pub port: u16,
 }
 
 struct Machine {
@@ -101,6 +116,11 @@ struct Machine {
     /// The duration of a turn, and the time until which the node is busy.
     turn_us: u64,
     busy_until: u64,
+    is_frozen: bool,
+    /// Intercepts the file operations of its current process.
+    file_faults: Option<Rc<FileFaults>>,
+    /// The actions of a turn that is blocked in a file operation.
+    withheld_actions: Option<Vec<Action>>,
 }
 
 thread_local! {
@@ -165,6 +185,8 @@ pub struct World {
     /// The events of sentinels: when, by which node, name and text.
     pub said: Vec<(u64, usize, String)>,
     pub watchers: Vec<Watcher>,
+    /// What the latest event has delivered.
+    pub delivery: Option<Delivery>,
     pub input_filter: Option<InputFilter>,
     /// The rule of synchronous replication that all processes ignore.
     broken_rule: Option<sync_replication::Rule>,
@@ -188,6 +210,7 @@ impl World {
         listen_to_logs();
         SAID.take();
         file_trace::take();
+        interceptor::set(None);
         let mut world = World {
             now_us: 1_000_000,
             rng: Rng::new(seed),
@@ -201,6 +224,7 @@ impl World {
             hung_up: BTreeSet::new(),
             said: Vec::new(),
             watchers: Vec::new(),
+            delivery: None,
             input_filter: None,
             broken_rule: None,
             outside: 0,
@@ -241,6 +265,9 @@ impl World {
             drift: self.rng.below(400) as i64 - 200,
             turn_us: 0,
             busy_until: 0,
+            is_frozen: false,
+            file_faults: None,
+            withheld_actions: None,
         });
         self.start(index);
         index
@@ -347,7 +374,8 @@ impl World {
     /// SIGKILL: the kernel closes the sockets and keeps what was written to files.
     pub fn kill(&mut self, index: usize) {
         let machine = &mut self.machines[index];
-        (machine.running, machine.is_terminating) = (None, false);
+        machine.drop_process();
+        machine.is_terminating = false;
         (machine.busy_until, machine.turn_us) = (0, 0);
         machine.connecting.clear();
         self.network.ends_of(index).into_iter().for_each(|end| self.network.close(self.now_us, end));
@@ -382,6 +410,18 @@ impl World {
         }
     }
 
+    /// Starts to intercept the file operations of a node's current process. A node that is down makes none.
+    pub fn intercept_files(&mut self, index: usize) -> Rc<FileFaults> {
+        let faults = Rc::new(FileFaults::default());
+        let machine = &mut self.machines[index];
+        if let Some((_, host)) = &machine.running {
+            let jobs = host.jobs.take().into_iter().map(|(name, job)| (name, faults.clone().wrap_job(job)));
+            host.jobs.replace(jobs.collect());
+            machine.file_faults = Some(faults.clone());
+        }
+        faults
+    }
+
     /// Makes a node's disk full, or writable again.
     pub fn fill_disk(&mut self, index: usize, is_full: bool) {
         self.machines[index].disk.set_full(is_full);
@@ -402,6 +442,16 @@ impl World {
         self.machines[index].busy_until = self.now_us + ms * 1000;
     }
 
+    /// Pauses a node until `heal`.
+    pub fn freeze(&mut self, index: usize) {
+        self.machines[index].is_frozen = true;
+    }
+
+    /// Runs the watchers after this time, even if nothing else happens.
+    pub fn set_alarm(&mut self, us: u64) {
+        self.after(us, Event::Alarm);
+    }
+
     /// Sets the duration of a node's turns; zero restores the normal speed.
     pub fn slow(&mut self, index: usize, us: u64) {
         self.machines[index].turn_us = us;
@@ -414,8 +464,12 @@ impl World {
 
     /// Removes all partitions and slowdowns. Delayed packets then arrive.
     pub fn heal(&mut self) {
+        self.network.blocked_calls.clear();
         self.network.remove_rules(self.now_us, None);
-        self.machines.iter_mut().for_each(|machine| machine.turn_us = 0);
+        for machine in &mut self.machines {
+            machine.turn_us = 0;
+            machine.is_frozen = false;
+        }
     }
 
     /// Connects an external client to a node's client port. None if the node is down.
@@ -505,15 +559,22 @@ impl World {
     fn step(&mut self) {
         let Some(Reverse((at, sequence, event))) = self.events.pop() else { return };
         self.now_us = self.now_us.max(at);
+        self.delivery = None;
         let node = match &event {
             Event::Wake(index, _) => Some(*index),
             Event::Syn(attempt) => self.find(&attempt.host),
             Event::ConnectFailed { attempt, .. } => Some(attempt.node),
             Event::Readable(socket) => self.network.owner(*socket).and_then(End::node),
+            Event::Alarm => None,
         };
-        if let Some(busy_until) = node.map(|index| self.machines[index].busy_until).filter(|until| *until > at) {
+        if let Some(busy_until) = node.map(|index| self.machines[index].available_at(at)).filter(|until| *until > at) {
             self.events.push(Reverse((busy_until, sequence, event)));
             return;
+        }
+        if let Some(index) = node
+            && let Some(actions) = self.machines[index].withheld_actions.take()
+        {
+            self.finish_turn(index, actions);
         }
         (at, &event).hash(&mut self.trace);
         match event {
@@ -525,7 +586,7 @@ impl World {
                 self.with_node(attempt.node, |node| node.link_closed(attempt.link, end));
             }
             Event::Readable(socket) => while self.read(socket) {},
-            Event::Wake(..) | Event::Syn(_) | Event::ConnectFailed { .. } => {}
+            Event::Wake(..) | Event::Syn(_) | Event::ConnectFailed { .. } | Event::Alarm => {}
         }
     }
 
@@ -537,6 +598,12 @@ impl World {
     /// Delivers one segment. False if there is none.
     fn read(&mut self, socket: SocketId) -> bool {
         let owner = self.network.owner(socket);
+        if let Some(index) = owner.and_then(End::node)
+            && self.machines[index].withheld_actions.is_some()
+        {
+            self.after(STALL_POLL_US, Event::Readable(socket));
+            return false;
+        }
         if let Some(End::Link(index, link)) = owner
             && self.node(index).is_some_and(|node| !node.takes_from(link))
         {
@@ -545,6 +612,11 @@ impl World {
         }
         let Some((segment, end)) = self.network.receive(self.now_us, socket).zip(owner) else { return false };
         segment.hash(&mut self.trace);
+        if let Some((from, port)) = self.network.origin(socket)
+            && let Some(to) = end.node()
+        {
+            self.delivery = Some(Delivery { from, to, port });
+        }
         if matches!(segment, Segment::Fin | Segment::Rst) {
             self.network.close(self.now_us, end);
         }
@@ -597,6 +669,7 @@ impl World {
 
     fn handle_syn(&mut self, attempt: Attempt, target: Option<usize>) {
         let Attempt { node: from, link, port, .. } = attempt;
+        let target = target.filter(|to| !self.network.blocked_calls.contains(&[from, *to]));
         let verdicts = (self.network.verdict(Some(from), target, port), self.network.verdict(target, Some(from), port));
         let accepted = match (target, verdicts) {
             (_, (Some(Verdict::Reject | Verdict::Refuse), _)) => None,
@@ -650,6 +723,9 @@ impl World {
         let Some((node, host)) = &mut machine.running else { return };
         SPEAKER.set((index, self.now_us));
         alloc::count_from(machine.memory);
+        let file_faults = machine.file_faults.clone();
+        interceptor::set(file_faults.clone().map(|faults| faults as _));
+        let is_blocked = || file_faults.as_ref().is_some_and(|faults| faults.withholds_output());
         // A turn that waited for a job has advanced the clock.
         let mono_us = mono_us.max(*host.clock_us.borrow());
         *host.clock_us.borrow_mut() = mono_us;
@@ -666,6 +742,7 @@ impl World {
         let mut turn = Turn::default();
         while let Some(step) = turn.next(node) {
             match step {
+                TurnStep::Write if is_blocked() => {}
                 TurnStep::Write => write_output(node, index, &mut self.network, self.now_us),
                 TurnStep::Act => take_actions(node, &mut actions),
                 TurnStep::Ended(_) => {}
@@ -676,7 +753,9 @@ impl World {
             host.run_jobs();
         }
         node.work_on_files();
-        write_output(node, index, &mut self.network, self.now_us);
+        if !is_blocked() {
+            write_output(node, index, &mut self.network, self.now_us);
+        }
         take_actions(node, &mut actions);
         let done = node.server.keyspace.garbage.counter();
         node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
@@ -691,13 +770,15 @@ impl World {
                 && is_always
             || node.is_saving_state()
             || persistence.aof.background.as_ref().is_some_and(|job| job.waiting() > 0);
+        interceptor::set(None);
+        let is_job_stalled = file_faults.as_ref().is_some_and(|faults| faults.is_job_stalled());
         let job_us = match (host.is_woken.swap(false, Ordering::Relaxed), works) {
             (true, _) => 0,
+            (false, _) if is_job_stalled => STALL_POLL_US,
             (false, true) => machine.jobs_done_us.saturating_sub(self.now_us),
             (false, false) => u64::MAX,
         };
         let sleep_us = job_us.min(node.sleep_us(MonoTime(mono_us))).max(JOB_US);
-        let has_shut_down = node.server.shutdown.is_some();
         machine.memory = alloc::counted();
         self.network.due.extend(std::mem::take(&mut machine.unread).into_iter().map(|socket| (self.now_us, socket)));
         self.said.extend(SAID.take().into_iter().map(|text| (self.now_us, index, text)));
@@ -706,6 +787,15 @@ impl World {
         machine.busy_until = self.now_us + machine.turn_us;
         let wake = Event::Wake(index, machine.wakes);
         self.after(sleep_us, wake);
+        if is_blocked() {
+            self.machines[index].withheld_actions = Some(actions);
+        } else {
+            self.finish_turn(index, actions);
+        }
+    }
+
+    fn finish_turn(&mut self, index: usize, actions: Vec<Action>) {
+        let has_shut_down = self.node(index).is_some_and(|node| node.server.shutdown.is_some());
         for action in actions {
             self.execute(index, action);
         }
@@ -753,10 +843,36 @@ impl Drop for World {
         if crate::environment::flag("RUSSET_SIM_TRACE") {
             println!("trace of seed {}: {:016x}", self.seed, self.trace());
         }
+        for machine in &mut self.machines {
+            machine.drop_process();
+        }
     }
 }
 
 impl Machine {
+    /// The earliest time at which its process may handle an event that is due at `due_us`.
+    fn available_at(&self, due_us: u64) -> u64 {
+        let is_blocked = self.file_faults.as_ref().is_some_and(|faults| faults.withholds_output());
+        // A common time keeps the postponed events in their order.
+        if is_blocked || self.is_frozen { (due_us + 1).next_multiple_of(STALL_POLL_US) } else { self.busy_until }
+    }
+
+    fn drop_process(&mut self) {
+        if let Some(faults) = self.file_faults.take() {
+            let state = faults.state.replace(State::Halted);
+            interceptor::set(Some(faults));
+            // A stalled job must leave its file operation before its coroutine is dropped.
+            if let Some((_, host)) = &self.running
+                && state == State::JobStalled
+            {
+                host.run_jobs();
+            }
+        }
+        self.running = None;
+        self.withheld_actions = None;
+        interceptor::set(None);
+    }
+
     /// What its monotonic clock shows.
     fn mono_us(&self, now_us: u64) -> u64 {
         now_us * 1_000_000u64.saturating_add_signed(self.drift) / 1_000_000

@@ -19,6 +19,9 @@ use russet::server::Identity;
 #[path = "file_trace.rs"]
 #[allow(dead_code)] // Only the simulator reads the trace.
 pub mod file_trace;
+#[path = "interceptor.rs"]
+#[allow(dead_code)] // Only the simulator sets an interceptor.
+pub mod interceptor;
 #[path = "uncounted.rs"]
 pub mod uncounted;
 
@@ -71,6 +74,7 @@ impl Host for TestHost {
 
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
         file_trace::record("replace", (path, content));
+        interceptor::admit("replace", path)?;
         uncounted::uncounted(|| self.disk.put(path, content));
         Ok(())
     }
@@ -105,6 +109,10 @@ impl Host for TestHost {
     }
 
     fn spawn(&mut self, name: &'static str, job: Box<dyn Job>) -> io::Result<()> {
+        let job = match interceptor::current() {
+            Some(interceptor) => interceptor.wrap_job(job),
+            None => job,
+        };
         self.jobs.borrow_mut().push((name, job));
         Ok(())
     }
@@ -125,11 +133,15 @@ impl Host for TestHost {
     fn give_way(&mut self) {}
 
     fn wait_for_jobs(&mut self) {
+        if let Some(interceptor) = interceptor::current() {
+            interceptor.note_wait();
+        }
         self.run_jobs();
     }
 
     fn wait_for_jobs_at_most(&mut self, us: u64) {
-        if self.quick_jobs.get() {
+        let is_stalled = interceptor::current().is_some_and(|interceptor| interceptor.is_job_stalled());
+        if self.quick_jobs.get() && !is_stalled {
             let held = self.holds_jobs.replace(false);
             self.run_jobs();
             self.holds_jobs.set(held);

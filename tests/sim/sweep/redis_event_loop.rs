@@ -1,0 +1,26 @@
+//! Which file operations block the event loop of Redis. Russet's event loop may wait only for these.
+
+use crate::file_faults::Operation;
+
+/// The circumstances of a file operation.
+#[derive(Clone, Copy, Debug)]
+pub struct Circumstances {
+    pub is_appendfsync_always: bool,
+    /// Is the server shutting down, or receiving a full sync? Redis then writes its snapshot in the foreground.
+    pub saves_in_foreground: bool,
+}
+
+/// Does Redis perform the counterpart of this operation on its main thread?
+pub fn blocks_on(operation: &Operation, circumstances: Circumstances) -> bool {
+    let path = operation.path.to_string_lossy();
+    let is_configuration = path.ends_with(".conf") || path.ends_with(".conf.tmp");
+    if circumstances.saves_in_foreground || is_configuration || path.ends_with(".manifest") {
+        return true;
+    }
+    if path.contains(".incr") {
+        return operation.name != "sync" || circumstances.is_appendfsync_always;
+    }
+    // A child process writes the base file of the AOF. The main thread installs it, and unlinks the old files.
+    let is_directory_operation = matches!(operation.name, "create_dir" | "sync_dir" | "rename" | "size" | "unlink");
+    path.contains("appendonlydir") && is_directory_operation
+}
