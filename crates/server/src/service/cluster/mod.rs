@@ -27,7 +27,7 @@ use crate::server::{ClientFlags, ClientId, PauseCause, Server};
 use crate::service::slot_migration::MigrationContext;
 
 use super::replication::{access_hints, replica};
-use super::slot_migration::{export, import};
+use super::slot_migration::{export, import, leftovers};
 use super::sync_replication::master::is_successor;
 use crate::dispatch::redirect::redirect_blocked;
 
@@ -106,7 +106,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             let is_early = server.cluster.as_ref().is_some_and(|cluster| cluster.promoted_early_at().is_some());
             server.persistence.rdb_scheduled |= is_early && durability(&server.config) == Durability::Rdb;
             import::settle_imports(&mut MigrationContext::of(server));
-            export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
+            leftovers::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
             redirect_blocked(server);
         }
         Event::Replicate { .. } => {
@@ -157,7 +157,7 @@ pub(super) fn reconcile_loaded_keys(
     }
     if !foreign.is_empty() {
         log::warning(&format!("Deleting the loaded keys of {} slots that belong to other masters", foreign.len()));
-        export::find_leftovers(slot_moves, keyspace, Some(cluster));
+        leftovers::find_leftovers(slot_moves, keyspace, Some(cluster));
     }
 }
 

@@ -22,12 +22,11 @@
 //! Every state can end in `Failed`, and every state before `Granted` in `Cancelled`. An export to Redis 8
 //! (`export_redis`) skips `AwaitingAnswer` and `Paused`.
 //!
-//! The other end is `import`.
+//! The other end is `import`. After the migration, `leftovers` deletes the keys.
 //!
 //! Terms: `number` identifies both a migration and its link, and `about` is its reported status. A *puller* is a Redis
-//! 8 target, which connects to this node. To *walk* a slot is to scan its keys. *Leftovers* are keys in slots that
-//! other nodes own, and a *trim* deletes them. A master is *fenced* while another node may hold its shard's in-sync
-//! record.
+//! 8 target, which connects to this node. To *walk* a slot is to scan its keys. A master is *fenced* while another
+//! node may hold its shard's in-sync record.
 //!
 //! Writes to the slot being scanned wait in `held`, and writes to scanned slots in `tail`. Keys and writes pass through
 //! the `encoder` thread, which exists until all keys are encoded, into the `outbox`. `unsent` counts the bytes that the
@@ -54,10 +53,12 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
 
-use super::{export_redis, has_keys, import, import_redis, tasks};
-use crate::dispatch::{deliver, lookup_command};
+use super::{export_redis, has_keys, import, import_redis, leftovers, tasks};
+use crate::dispatch::lookup_command;
 use crate::server::apply::follow_consumers;
 use crate::server::{peer, slot_transfer};
+
+pub use super::leftovers::end_leftovers;
 
 /// Time budget per turn for scanning slots, in microseconds.
 const SLICE_US: u64 = 200;
@@ -535,8 +536,8 @@ pub fn work(server: &mut Server) {
     if server.slot_moves.is_quiet() {
         return;
     }
-    if may_delete(server) {
-        delete_leftovers(server, time_share::slice_us(server, DELETE_US));
+    if leftovers::may_delete(server) {
+        leftovers::delete_leftovers(server, time_share::slice_us(server, DELETE_US));
     }
     follow_flushes(server);
     import_redis::work(server);
@@ -561,14 +562,9 @@ pub fn work(server: &mut Server) {
 
 /// Whether there is migration work that can proceed as soon as it gets a time slice.
 pub fn wants_slice(server: &Server) -> bool {
-    may_delete(server)
+    leftovers::may_delete(server)
         || server.slot_moves.exports.values().any(|export| may_walk(server, export))
         || import_redis::has_more(server)
-}
-
-/// Deletions are writes: they wait while writes are paused.
-fn may_delete(server: &Server) -> bool {
-    server.slot_moves.has_leftovers && server.pause.until.is_none() && !is_role_uncertain(server)
 }
 
 /// Whether this export may start or continue its scan now.
@@ -843,8 +839,8 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
         for slot in trimmed {
             server.slot_moves.leftovers.insert(slot);
         }
-        begin_trim(&mut server.slot_moves, &server.keyspace);
-        delete_leftovers(server, SLICE_US);
+        leftovers::begin_trim(&mut server.slot_moves, &server.keyspace);
+        leftovers::delete_leftovers(server, SLICE_US);
     }
 }
 
@@ -875,101 +871,6 @@ fn finish_without_slots(server: &mut Server, number: u64) {
         finish(server, number, MoveState::Success, "");
     } else {
         abort(server, number, "Slots are no longer owned by myself");
-    }
-}
-
-/// Schedules the deletion of the keys in `leftovers` by setting `has_leftovers`, and resets the trim's progress
-/// counters. A trim that is already running does not count as started again.
-fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
-    let mut key_count = 0;
-    for slot in slot_moves.leftovers.iter() {
-        for db in 0..keyspace.databases() {
-            key_count += keyspace.count_in_slot(DbIndex(db as u16), slot);
-        }
-    }
-    slot_moves.trim.keys = key_count as u64;
-    slot_moves.trim.trimmed = 0;
-    if !slot_moves.has_leftovers {
-        slot_moves.has_leftovers = true;
-        slot_moves.trim.started += 1;
-    }
-}
-
-/// Deletes keys in slots that other nodes own, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
-/// That request does not wait until this node's role is certain, but a fenced master never deletes keys.
-fn delete_leftovers(server: &mut Server, budget_us: u64) {
-    if server.is_replica() {
-        // A replica deletes no leftover keys itself, because its master propagates the deletions.
-        server.slot_moves.leftovers = SlotSet::default();
-        if server.slot_moves.has_leftovers {
-            server.slot_moves.has_leftovers = false;
-            server.slot_moves.trim.cancelled += 1;
-        }
-        return;
-    }
-    // A restarted master may be about to learn that it is now a replica. Its data must then still match its replication
-    // offset, so nothing is deleted yet.
-    let can_wait = budget_us != u64::MAX;
-    let awaits_role = can_wait && is_role_uncertain(server);
-    if awaits_role || server.is_fenced() {
-        return;
-    }
-    let until = server.host.mono_us().saturating_add(budget_us);
-    // A slot transfer may need the keys of slots that the cluster bus still assigns to another node.
-    server.slot_moves.leftovers = server.slot_moves.leftovers.without(&slot_transfer::protected_slots(server));
-    let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
-    for slot in leftovers {
-        loop {
-            let deleted = server.keyspace.flush_some_of_slot(slot);
-            if deleted == 0 {
-                break;
-            }
-            server.slot_moves.trim.trimmed += deleted as u64;
-            // Propagate the deletions, and notify the clients that watch or track the keys.
-            deliver::after_command(server);
-            if server.host.mono_us() >= until {
-                return;
-            }
-        }
-        server.slot_moves.leftovers.remove(slot);
-    }
-    server.slot_moves.has_leftovers = false;
-    server.slot_moves.trim.completed += 1;
-}
-
-/// Whether this master may yet turn out to be a replica: it is loading or fenced, or the cluster has not confirmed its
-/// slots since it started.
-fn is_role_uncertain(server: &Server) -> bool {
-    server.persistence.loading.is_some()
-        || server.is_fenced()
-        || server.cluster.as_ref().is_some_and(|cluster| cluster.is_unconfirmed())
-}
-
-/// Finds the leftover keys that a former master of this shard had not yet deleted, and schedules their deletion.
-pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, cluster: Option<&Cluster>) {
-    let Some(cluster) = cluster else { return };
-    for slot in Slot::all() {
-        let has_other_owner = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
-        if !has_other_owner || !has_keys(keyspace, slot) {
-            continue;
-        }
-        // The import may be key by key (`importing_from`) or atomic (`arrival_of`).
-        let is_importing = cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
-        // The keys are also kept if the slot's owner may have released it to this shard.
-        if !is_importing && !cluster.awaits_release(slot) {
-            slot_moves.leftovers.insert(slot);
-        }
-    }
-    if !slot_moves.leftovers.is_empty() {
-        begin_trim(slot_moves, keyspace);
-    }
-}
-
-/// Deletes all remaining leftover keys immediately, because their slots may be migrated back. A fenced master deletes
-/// nothing, and keys that a slot transfer may need are kept.
-pub fn end_leftovers(server: &mut Server) {
-    if server.slot_moves.has_leftovers {
-        delete_leftovers(server, u64::MAX);
     }
 }
 

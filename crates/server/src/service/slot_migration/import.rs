@@ -42,7 +42,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
 
-use super::{export, export_redis, import_redis};
+use super::{export, export_redis, import_redis, leftovers};
 use crate::dispatch::{call, compression, deliver, memory};
 
 const SECOND_US: u64 = 1_000_000;
@@ -215,7 +215,7 @@ pub fn establish(
     }
     // Keys left over from an earlier export of these slots would be mistaken for imported keys.
     if proposal.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
-        export::end_leftovers(server);
+        leftovers::end_leftovers(server);
     }
     // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);

@@ -18,7 +18,7 @@ use crate::server::slot_migration::{MoveState, Pull, SlotMigration};
 use crate::server::{Action, Server};
 use crate::service::slot_migration::MigrationContext;
 
-use super::{export, import, import_redis};
+use super::{export, import, import_redis, leftovers};
 
 const SECOND_US: u64 = 1_000_000;
 /// Maximum number of retries of a task. The delay is one second after the first failure, and doubles after each retry.
@@ -62,7 +62,7 @@ fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
 fn ask_redis_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
     // Keys left over from an earlier export of these slots would be mistaken for imported keys.
     if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
-        export::end_leftovers(server);
+        leftovers::end_leftovers(server);
     }
     // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);

@@ -38,7 +38,7 @@ use crate::service::sync_replication::SyncContext;
 use super::{open_slots, proof, recovery, status, transfer, voting};
 use crate::dispatch::unsynced;
 use crate::service::event::Event;
-use crate::service::slot_migration::export;
+use crate::service::slot_migration::leftovers;
 use crate::service::{aof, history};
 
 /// Requests wait this much longer than `sync-replication-timeout` before they are refused.
@@ -212,7 +212,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         cluster.doubt_migrating_slots();
     }
     // Schedule the deletion of the keys that a former master has left in slots of other nodes.
-    export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
+    leftovers::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
 /// Makes commits wait for the members of every in-sync record that a quorum of voters may have stored.
