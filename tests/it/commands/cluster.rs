@@ -697,6 +697,67 @@ fn an_import_from_redis_reads_a_command_that_exceeds_its_buffer_limit() {
     }
 }
 
+/// Imports a slot from a Redis source whose STREAM-EOF arrives `delay_ms` after the first ACK. Until then, the source
+/// answers each status request with `reply`, and also sends `late_reply` after two seconds. Returns whether
+/// the target claims the slot.
+fn claims_slot_from_redis(delay_ms: u64, reply: &str, late_reply: &str) -> bool {
+    let mut node = migration_member(vec![Extension::Ambiguous(vec![b'a'; 40])]);
+    node.ask("CLUSTER MIGRATION IMPORT 16383 16383");
+    let writes = accept_slot_link(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
+    accept_slot_link(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n", "CLUSTER SYNCSLOTS SNAPSHOT-EOF\r\n"]);
+    let mut probe = None;
+    for elapsed_ms in (100..=delay_ms).step_by(100) {
+        node.advance_ms(100);
+        for action in node.links.replace(Vec::new()).unwrap_or_default() {
+            match action {
+                Action::Connect { link, .. } if link.owner == LinkOwner::Slots => {
+                    let ip = std::net::Ipv4Addr::LOCALHOST.into();
+                    node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+                    probe = Some(link);
+                }
+                Action::Send { link, .. } if Some(link) == probe => {
+                    for byte in format!("+OK\r\n{reply}").bytes() {
+                        node.node.link_received(link, &[byte]);
+                    }
+                }
+                _ => {}
+            }
+        }
+        if elapsed_ms == 2000
+            && let Some(link) = probe
+        {
+            node.node.link_received(link, late_reply.as_bytes());
+        }
+    }
+    node.node.link_received(writes, b"CLUSTER SYNCSLOTS STREAM-EOF\r\n");
+    node.advance_ms(20);
+    let status = node.ask("CLUSTER MIGRATION STATUS ALL");
+    let has_claimed = status.contains("completed");
+    assert!(has_claimed || status.contains("held up for too long"), "{status}");
+    has_claimed
+}
+
+/// An abridged reply of Redis to CLUSTER MIGRATION STATUS.
+fn redis_task_status(state: &str) -> String {
+    format!("*1\r\n*4\r\n$5\r\nstate\r\n${}\r\n{state}\r\n$7\r\nretries\r\n:0\r\n", state.len())
+}
+
+#[test]
+fn an_import_from_redis_claims_no_slot_if_the_source_may_have_resumed_writes() {
+    for reply in ["", "*0\r\n", "-NOPERM\r\n", "?\r\n", &redis_task_status("stream-eof"), &redis_task_status("failed")]
+    {
+        assert!(!claims_slot_from_redis(5000, reply, ""), "{reply}");
+    }
+    // A delayed reply describes the source at the time of the request.
+    assert!(!claims_slot_from_redis(4000, "", &redis_task_status("send-stream")));
+}
+
+#[test]
+fn an_import_from_redis_succeeds_if_the_pause_has_begun_recently() {
+    assert!(claims_slot_from_redis(5000, &redis_task_status("send-stream"), ""));
+    assert!(claims_slot_from_redis(2000, "-NOPERM\r\n", ""));
+}
+
 #[test]
 fn an_export_tolerates_refused_functions_but_no_failed_auth() {
     const LIBRARY: &str = r##""#!lua name=lib\nredis.register_function('f', function() return 1 end)""##;

@@ -228,7 +228,7 @@ pub struct Import {
     pub loaded: Option<(MonoTime, PropagationOffset)>,
     /// When all keys had arrived, with the commit epoch and the propagation offset at which they are durable.
     pub complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
-    /// When the source was asked for the slots.
+    /// When the source was asked for the slots. For a Redis 8 source, the earliest time at which it can have paused.
     pub asked_at: Option<MonoTime>,
     /// The links to the source if it is a Redis 8 node. `client` represents them.
     pub fetch: Option<Fetch>,
@@ -246,6 +246,14 @@ pub struct Fetch {
     pub received: u64,
     /// When these bytes were last acknowledged to the source.
     pub told_at: Option<MonoTime>,
+}
+
+/// A request that checks whether a Redis 8 source has paused writes yet.
+pub(crate) struct PauseProbe {
+    /// The number of the link. None once the probe has finished.
+    pub(crate) link: Option<u64>,
+    pub(crate) started_at: MonoTime,
+    pub(crate) input: Vec<u8>,
 }
 
 /// One of the links of a `Fetch`.
@@ -306,6 +314,8 @@ pub struct SlotMigrations {
     pub(crate) logins: BTreeMap<u64, [Vec<u8>; 2]>,
     /// The numbers of the exports whose handshake includes FUNCTION RESTORE.
     pub(crate) exports_with_functions: BTreeSet<u64>,
+    /// The latest probe of each import from Redis 8, by import number.
+    pub(crate) pause_probes: BTreeMap<u64, PauseProbe>,
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,

@@ -42,7 +42,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
 
-use super::{export, export_redis, import_redis, leftovers};
+use super::{export, export_redis, import_redis, leftovers, pause_probe};
 use crate::dispatch::{call, compression, deliver, memory};
 
 const SECOND_US: u64 = 1_000_000;
@@ -746,6 +746,7 @@ pub(crate) fn finish_locally(cx: &mut MigrationContext<'_>, number: u64, state: 
         let failure = if state == MoveState::Success { None } else { Some(message) };
         import_redis::close_links(cx.clients, cx.actions, fetch, client, failure);
     }
+    pause_probe::cancel(cx, number);
     export::note_end(cx, import.about, state, message);
 }
 

@@ -9,10 +9,11 @@
 //! | `AwaitingPause` | STREAM-EOF has arrived, and the keys are durable | `Granted`, then `Success` |
 //!
 //! An import's `Fetch` holds the two links: `keys` for the snapshot, and `writes`. The import has the same number as
-//! its `writes` link. `about` is its reported status.
+//! its `writes` link. `about` is its reported status. Events of any other link are passed to `pause_probe`.
 
 use crate::base::link::LinkEnd;
 use crate::base::slot::Slot;
+use crate::cluster::Cluster;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
@@ -24,6 +25,7 @@ use crate::time_share;
 
 use super::export::{close, connect, link};
 use super::import::{self, Proposal, abort};
+use super::pause_probe;
 
 /// Time budget per turn for executing received commands, in microseconds.
 const SLICE_US: u64 = 500;
@@ -80,20 +82,20 @@ fn number_of(slot_moves: &SlotMigrations, number: u64) -> Option<u64> {
 
 /// Handles an established link: authenticates, and requests the snapshot or the write stream.
 pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
-    let Some(number) = number_of(cx.slot_moves, opened) else { return };
+    let Some(number) = number_of(cx.slot_moves, opened) else {
+        pause_probe::link_opened(cx, opened);
+        return;
+    };
     let Some(cluster) = &cx.cluster else { return };
     let nodes = cluster.nodes();
     let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     let myself = nodes.myself().id;
-    let source = nodes.get(fetch.from);
-    // Prefer the secret that the source has announced on the bus, because the nodes may not have converged on one yet.
-    let secret = source.and_then(|node| node.secret).unwrap_or(*cluster.secret());
     let name = import.about.name.as_bytes();
-    let auth: &[&[u8]] = &[b"AUTH", b"internal connection", secret.as_bytes()];
+    let auth = auth_request(cluster, fetch.from);
     let link = match &mut fetch.keys {
         Some(keys) if keys.number == opened => {
-            keys.requests = [auth, &[b"CLUSTER", b"SYNCSLOTS", b"RDBCHANNEL", name]].map(request).into();
+            keys.requests = [auth, request(&[b"CLUSTER", b"SYNCSLOTS", b"RDBCHANNEL", name])].into();
             keys
         }
         _ => {
@@ -103,7 +105,7 @@ pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
             let mut sync: Vec<&[u8]> = vec![b"CLUSTER", b"SYNCSLOTS", b"SYNC", name];
             sync.extend(ends.iter().map(String::as_bytes));
             let introduction: &[&[u8]] = &[b"CLUSTER", b"SYNCSLOTS", b"CONF", b"NODE-ID", myself.as_bytes()];
-            fetch.writes.requests = [auth, introduction, &sync].map(request).into();
+            fetch.writes.requests = [auth, request(introduction), request(&sync)].into();
             import.about.state = MoveState::AwaitingAnswer;
             &mut fetch.writes
         }
@@ -112,6 +114,14 @@ pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
     // `link_received` sends each further request when the previous one is answered.
     let first = link.requests.pop_front().unwrap_or_default();
     cx.actions.push(send(opened, first));
+}
+
+/// The request that authenticates a link to `source` as an internal connection.
+pub(super) fn auth_request(cluster: &Cluster, source: NodeKey) -> Vec<u8> {
+    let source = cluster.nodes().get(source);
+    // Prefer the secret that the source has announced on the bus, because the nodes may not have converged on one yet.
+    let secret = source.and_then(|node| node.secret).unwrap_or(*cluster.secret());
+    request(&[b"AUTH", b"internal connection", secret.as_bytes()])
 }
 
 fn request(words: &[&[u8]]) -> Vec<u8> {
@@ -127,7 +137,10 @@ fn send(number: u64, bytes: Vec<u8>) -> Action {
 /// Advances the handshake of the link numbered `from`, and buffers the commands that follow it for `work`. An error
 /// reply or an exceeded buffer limit aborts the import.
 pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u8]) {
-    let Some(number) = number_of(cx.slot_moves, from) else { return };
+    let Some(number) = number_of(cx.slot_moves, from) else {
+        pause_probe::link_received(cx, from, bytes);
+        return;
+    };
     let now = cx.now.mono;
     let unix_ms = cx.now.unix().0;
     // The writes that wait here for the snapshot have the same limit as a replica's output buffer. Zero means no limit.
@@ -204,7 +217,10 @@ fn open_snapshot_link(cx: &mut MigrationContext<'_>, number: u64, source: NodeKe
 /// Aborts the import whose link has closed or failed to connect, unless it is the snapshot link and still has commands
 /// to execute.
 pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkEnd) {
-    let Some(number) = number_of(cx.slot_moves, closed) else { return };
+    let Some(number) = number_of(cx.slot_moves, closed) else {
+        pause_probe::link_closed(cx.slot_moves, closed);
+        return;
+    };
     let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
     let keys = fetch.and_then(|fetch| fetch.keys.as_mut()).filter(|keys| keys.number == closed);
     if let Some(keys) = keys.filter(|keys| keys.stream.has_more()) {
@@ -253,6 +269,7 @@ pub(crate) fn work(server: &mut Server) {
             abort(&mut MigrationContext::of(server), number, LOST_SOURCE);
         }
         acknowledge(&mut MigrationContext::of(server), number);
+        pause_probe::start_if_due(&mut MigrationContext::of(server), number);
     }
 }
 
@@ -331,10 +348,9 @@ fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
     let mut bytes = Vec::new();
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
-    // The source pauses writes no earlier than when it reads the previous ACK, so the pause is measured from that ACK.
+    // The source may pause writes at the first ACK, so only `pause_probe` may advance `asked_at` after that.
     // `import::claim` aborts the import if `asked_at` is so old that the source may have resumed writes.
-    let previous_ack_at = fetch.told_at.unwrap_or(now);
-    import.asked_at = Some(previous_ack_at);
+    import.asked_at.get_or_insert(now);
     fetch.told_at = Some(now);
     import.about.state = MoveState::AwaitingPause;
     import.about.updated = unix_ms;

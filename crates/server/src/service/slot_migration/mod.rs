@@ -7,6 +7,7 @@ pub mod export_redis;
 pub mod import;
 pub mod import_redis;
 pub(crate) mod leftovers;
+mod pause_probe;
 pub mod tasks;
 
 pub use context::MigrationContext;
