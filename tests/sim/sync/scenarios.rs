@@ -170,6 +170,24 @@ fn a_takeover_needs_no_majority_of_the_voters() {
 }
 
 #[test]
+fn a_master_that_lacks_replicas_accepts_a_takeover_only_if_its_voters_are_gone() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    assert_eq!(scene.ask(0, "CONFIG SET min-sync-replicas 1"), "+OK");
+    scene.world.kill(3);
+    let has_reason = |scene: &mut Scene, text| scene.field(0, "sync_replication_reason").contains(text);
+    scene.expect("writes are refused", 5000, |scene| has_reason(scene, "min-sync-replicas"));
+    assert!(scene.ask(0, "CLUSTER FAILOVER TAKEOVER").starts_with("-ERR"));
+
+    for node in [1, 2, 4, 5] {
+        scene.world.kill(node);
+    }
+    scene.world.start(3);
+    scene.expect("a takeover is advised", 10_000, |scene| has_reason(scene, "TAKEOVER"));
+    assert_eq!(scene.ask(0, "CLUSTER FAILOVER TAKEOVER"), "+OK");
+    scene.expect("the replica joins the set", 10_000, |scene| scene.field(3, STATE) == "in-sync");
+}
+
+#[test]
 fn a_master_that_has_lost_all_its_files_is_replaced_under_sentinel() {
     let mut scene = Scene::sentinels(1, Files::Aof, 1);
     scene.run(500);

@@ -181,7 +181,7 @@ pub fn is_stuck(server: &Server) -> bool {
         return false;
     }
     // An active master has a reason only if something is wrong. A takeover is no remedy for a lack of replicas.
-    let is_impaired = !sync.status.reason.is_empty() && !sync.admission.lacks_replicas;
+    let is_impaired = !sync.status.reason.is_empty() && sync.status.reason != status::LACKS_REPLICAS;
     sync.status.state != State::Active || is_impaired
 }
 

@@ -14,6 +14,8 @@ use crate::dispatch::unsynced;
 
 /// A master reports that the voters do not answer once a change of its record has waited for this long.
 const UNANSWERED_US: u64 = 1_000_000;
+/// The reason of an active master whose only impairment is a lack of replicas.
+pub(super) const LACKS_REPLICAS: &str = "writes are refused because fewer than min-sync-replicas are in sync";
 
 /// Updates a master's status, and the error for requests that have waited too long. A master that is down closes the
 /// clients that await a commit.
@@ -97,7 +99,7 @@ fn active_warning(server: &Server, sync: &SyncReplication, record: &Record, now:
     } else if !has_voter_contact(server, sync, record, now) {
         no_quorum(server)
     } else if sync.admission.lacks_replicas {
-        "writes are refused because fewer than min-sync-replicas are in sync".to_owned()
+        LACKS_REPLICAS.to_owned()
     } else {
         String::new()
     }
