@@ -114,6 +114,21 @@ fn a_target_does_not_take_a_slot_whose_source_has_keys() {
 }
 
 #[test]
+fn a_waiting_assignment_fails_when_the_slot_loses_its_owner() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    scene.run(300);
+    run_all(&mut scene, &OPEN);
+    let target = scene.ask(1, "CLUSTER MYID");
+    let connection = scene.send(1, &format!("CLUSTER SETSLOT 3300 NODE {target} TIMEOUT 0")).expect("a connection");
+    scene.run(300);
+    assert!(scene.world.inboxes.get(&connection).is_none_or(Vec::is_empty));
+    run_all(&mut scene, &[(1, "CLUSTER FORGET SOURCE")]);
+    scene.run(300);
+    let reply = scene.world.inboxes.get(&connection).expect("a reply");
+    assert!(reply.starts_with(b"-ERR The slot has lost its owner"), "{reply:?}");
+}
+
+#[test]
 fn a_key_that_may_be_on_both_masters_is_read_only_until_it_has_moved() {
     let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
     run_all(&mut scene, &[(0, "SET {b}key 1")]);

@@ -26,6 +26,7 @@ use crate::service::slot_migration;
 
 /// The name prefix of a slot transfer that completes a key-by-key migration. Atomic migrations have hexadecimal names.
 const NAME_PREFIX: &str = "open-slot-";
+const NO_OWNER: &str = "ERR The slot has lost its owner during the transfer. Check CLUSTER NODES";
 
 /// Starts the slot transfer if this SETSLOT completes a key-by-key migration between shards with in-sync sets. Returns
 /// the `Block` on which the client waits, or None if no transfer is needed.
@@ -126,8 +127,8 @@ pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
     offer.name.starts_with(NAME_PREFIX) && slot_transfer::slots_of(offer).iter().all(is_importing)
 }
 
-/// Replies to the clients whose slot has changed its owner. For the slots that are still pending, a target repeats its
-/// request.
+/// Replies to the clients whose slot has changed or lost its owner. For the slots that are still pending, a target
+/// repeats its request.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let mut waits = std::mem::take(&mut sync.transfers.waits);
@@ -137,8 +138,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     }
 }
 
-/// Advances the wait of one client, and returns whether to keep it. If the slot has no owner, the wait is dropped but
-/// the client stays blocked.
+/// Advances the wait of one client, and returns whether to keep it.
 fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool {
     let blocked = server.clients.get(wait.client).and_then(|client| client.blocked.as_ref());
     // The client may have timed out or disconnected. The timeout reply identifies a block that `begin` has created.
@@ -149,7 +149,10 @@ fn advance_wait(server: &mut Server, wait: &mut SlotWait, now: MonoTime) -> bool
     let Some(cluster) = &server.cluster else { return false };
     let nodes = cluster.nodes();
     let myself = nodes.myself();
-    let Some(owner) = nodes.owner(wait.slot).and_then(|owner| nodes.get(owner)) else { return false };
+    let Some(owner) = nodes.owner(wait.slot).and_then(|owner| nodes.get(owner)) else {
+        unblock_client(server, wait.client, Some(NO_OWNER));
+        return false;
+    };
     if owner.shard_id == wait.shard {
         // The transfer is complete. `NodesSaved` replaces the timeout error with the reply OK.
         change_wait(server, wait.client, TimeoutReply::NodesSaved);
