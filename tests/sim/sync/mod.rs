@@ -3,6 +3,7 @@
 mod episodes;
 mod linearizability;
 mod maintenance;
+mod offers;
 mod open_slots;
 mod recovery;
 mod reshard;

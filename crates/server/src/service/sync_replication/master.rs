@@ -58,6 +58,9 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         update_admission(server, now);
         return;
     }
+    if server.sync_replication.as_ref().is_some_and(|sync| sync.wants_takeover) {
+        transfer::abort_offered_exports(server);
+    }
     let electors = voting::electors(server, now);
     let before = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed().cloned());
     advance_proposer(&mut SyncContext::of(server), now, &electors);

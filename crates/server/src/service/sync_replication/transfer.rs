@@ -24,6 +24,8 @@ use super::{open_slots, voting};
 use crate::service::slot_migration::{MigrationContext, export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
+const FORGOTTEN: &str = "The target node was removed from the cluster";
+const WITHDRAWN: &str = "A forced takeover has withdrawn the offer of the slots";
 
 /// On a leading master, stores another shard's committed record if it is newer and concerns a transfer with this shard.
 /// Returns true if that shard lists such a transfer and this one lists none, so that it needs this shard's record.
@@ -65,6 +67,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
             false
         }
     });
+    abort_exports_without_target(server, &listed);
     let export_offers = new_offers(server);
     let open_slot_offers = open_slots::new_offers(
         &server.slot_moves,
@@ -86,6 +89,32 @@ fn abort_refused_export(server: &mut Server, name: &str) {
     if let Some((&number, _)) = found {
         export::abort(server, number, REFUSED);
     }
+}
+
+/// Aborts the exports whose offer cannot be recorded, because their target has been forgotten. The offers named in
+/// `listed` are recorded already, and another node of the target's shard may still decide them.
+fn abort_exports_without_target(server: &mut Server, listed: &[String]) {
+    for number in offered_exports(&server.slot_moves) {
+        let Some(export) = server.slot_moves.exports.get(&number) else { continue };
+        let is_target_known = shard_of(server.cluster.as_deref(), &export.about.target).is_some();
+        if !is_target_known && !listed.contains(&export.about.name) {
+            export::abort(server, number, FORGOTTEN);
+        }
+    }
+}
+
+/// Aborts the exports that would repeat the offers which a forced takeover withdraws. Their slots stay frozen for as
+/// long as the record lists them.
+pub(super) fn abort_offered_exports(server: &mut Server) {
+    for number in offered_exports(&server.slot_moves) {
+        export::abort(server, number, WITHDRAWN);
+    }
+}
+
+/// The numbers of the exports whose target has requested ownership of the slots.
+fn offered_exports(slot_moves: &SlotMigrations) -> Vec<u64> {
+    let offered = slot_moves.exports.iter().filter(|(_, export)| export.is_offered);
+    offered.map(|(number, _)| *number).collect()
 }
 
 /// Drops the stored records of shards that will never withdraw their slot offers.
