@@ -99,3 +99,47 @@ fn hints_reach_a_replica_without_a_cluster_and_stay_out_of_the_stream() {
     ask(world, 1, &["REPLICAOF", "NO", "ONE"]);
     assert!(kept_percent(world, 1) >= 95);
 }
+
+/// A master, node 0, and its replica, with keys that no client has read.
+fn replicated(policy: &str) -> World {
+    let mut world = World::new(1, 2, &[("maxmemory", "100mb"), ("maxmemory-policy", policy)]);
+    ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
+    world.run_for(8000);
+    write(&mut world, 0, 0..KEYS);
+    world.run_for(2000);
+    world
+}
+
+#[test]
+fn hints_do_not_erase_the_reads_of_a_replica() {
+    for policy in POLICIES {
+        let world = &mut replicated(policy);
+        for _ in 0..5 {
+            assert_eq!(for_keys(world, 1, 0..HOT_KEYS, &["GET"]), 0);
+        }
+        // After a reconnection, the master sends hints for all keys.
+        ask(world, 0, &["CLIENT", "KILL", "TYPE", "replica"]);
+        world.run_for(5000);
+        ask(world, 1, &["REPLICAOF", "NO", "ONE"]);
+        let kept = kept_percent(world, 1);
+        assert!(kept >= 95, "{policy}: {kept} %");
+    }
+}
+
+#[test]
+fn the_bytes_of_hints_follow_the_number_of_used_keys() {
+    let sent_bytes = |world: &mut World| -> u64 {
+        let clients = &world.node(0).unwrap().server.clients;
+        clients.iter().map(|client| client.out.position()).sum()
+    };
+    for policy in POLICIES {
+        let world = &mut replicated(policy);
+        let before = sent_bytes(world);
+        for key in 0..10 {
+            for_keys(world, 0, key..key + 1, &["STRLEN"]);
+            world.run_for(1000);
+        }
+        let bytes = sent_bytes(world) - before;
+        assert!((250..5000).contains(&bytes), "{policy}: {bytes} bytes");
+    }
+}

@@ -1,4 +1,4 @@
-//! Copies the access bits of a master's keys to a replica, which sees no reads. Requests pay nothing for this: a scan
+//! Copies the access bits of a master's keys to a replica, which does not see its reads. Requests pay nothing: a scan
 //! of the table collects the keys whose bits have changed since its last pass. Called by `service::replication`.
 //!
 //! ```text
@@ -12,11 +12,20 @@
 //! key has been accessed, and sends the keys that were accessed since the previous pass began. A change of the bits'
 //! meaning resets the scan to its first pass.
 //!
+//! The bits show the time of an access only coarsely, and under S3-FIFO not at all. The scan therefore also keeps a
+//! digest of each small group of keys, and skips the groups that are unchanged since the previous pass.
+//!
+//! A replica may serve reads of its own, so it merges each hint with the bits that it has.
+//!
 //! The *access bits* are a key's 24 bits of eviction metadata, which `lru()` returns under every policy. A *segment* is
 //! the part of a table that holds one range of hashes. `Queues` stands for S3-FIFO.
 
-use super::{AccessPolicy, DbIndex, Keyspace, lru};
-use crate::storage::Table;
+use std::collections::BTreeMap;
+
+use super::{AccessPolicy, DbIndex, Keyspace, lru, s3fifo};
+use crate::base::hash::HashSeed;
+use crate::base::time::UnixMillis;
+use crate::storage::{EntryRef, Table};
 
 /// The size at which a batch is complete. The segment in progress may add to it.
 const BATCH_BYTES: usize = 96 << 10;
@@ -27,6 +36,17 @@ const KEY_BYTES_MAX: usize = 1024;
 const HEADER_BYTES: usize = 11;
 /// The number of hints whose keys are prefetched together.
 const PREFETCH_KEYS: usize = 16;
+/// The number of groups in a segment. A full segment has about a dozen keys in each.
+const GROUPS: usize = 32;
+
+/// For each group of a segment, a digest of the names and bits of its recently used keys. A collision loses a hint.
+type Digests = [u16; GROUPS];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SegmentId {
+    db: usize,
+    first_hash: u64,
+}
 
 /// The meaning of the access bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +67,10 @@ pub struct AccessScan {
     db: usize,
     /// The first hash of the next segment.
     hash: u64,
+    /// The digests of the segments that the current pass has visited.
+    digests: BTreeMap<SegmentId, Digests>,
+    /// The previous pass's digests of the remaining segments.
+    previous_digests: BTreeMap<SegmentId, Digests>,
 }
 
 /// The state at the start of a pass.
@@ -84,6 +108,12 @@ impl AccessScan {
         self.previous.is_some()
     }
 
+    /// An estimate of the digests' memory. Insertions in ascending order leave the nodes of a B-tree half full.
+    pub fn memory_bytes(&self) -> usize {
+        let count = self.digests.len() + self.previous_digests.len();
+        2 * count * (size_of::<SegmentId>() + size_of::<Digests>())
+    }
+
     /// Advances the scan by one bounded step, and returns a batch of the hints found. None if this step found none,
     /// which does not imply that the pass is complete.
     pub fn next_batch(&mut self, keyspace: &Keyspace) -> Option<Vec<u8>> {
@@ -108,36 +138,54 @@ impl AccessScan {
                 self.advance_to_next_db();
                 continue;
             }
-            let batch = self.scan_table(db.table(), clocks);
+            let batch = self.scan_table(db.table(), clocks, keyspace.seed);
             let has_hints = batch.len() > HEADER_BYTES;
             return has_hints.then_some(batch);
         }
         // The pass is complete.
-        *self = AccessScan { previous: self.current, ..AccessScan::default() };
+        let previous_digests = std::mem::take(&mut self.digests);
+        *self = AccessScan { previous: self.current, previous_digests, ..AccessScan::default() };
         None
     }
 
     /// Continues the scan in the current database's table until a batch is complete or the table ends. Returns the
     /// batch, which may consist of its header alone.
-    fn scan_table(&mut self, table: &Table, clocks: AccessClocks) -> Vec<u8> {
+    fn scan_table(&mut self, table: &Table, clocks: AccessClocks, seed: HashSeed) -> Vec<u8> {
         let meaning = clocks.meaning;
         let now = clocks.primary();
         // The previous pass has already sent the accesses from before its start.
         let age_max = self.previous.map(|pass| meaning.age(now, pass.clock));
+        let is_candidate = |entry: EntryRef<'_>| {
+            let age = meaning.age(now, meaning.time(entry.lru()));
+            let is_new = age_max.is_none_or(|age_max| age <= age_max);
+            is_new && entry.key().len() <= KEY_BYTES_MAX
+        };
         let mut batch = batch_header(clocks, self.db as u16);
         let mut visited = 0;
         while batch.len() < BATCH_BYTES && visited < BATCH_KEYS {
             // A segment counts like a key, so that empty segments cannot prolong the step.
             visited += 1;
+            let mut digests = Digests::default();
             let next_hash = table.for_each_in_segment(self.hash, |entry| {
                 visited += 1;
-                let age = meaning.age(now, meaning.time(entry.lru()));
-                let is_new = age_max.is_none_or(|age_max| age <= age_max);
-                if is_new && entry.key().len() <= KEY_BYTES_MAX {
-                    let hint = Hint { key: entry.key(), bits: entry.lru() };
-                    hint.emit(&mut batch);
+                if is_candidate(entry) {
+                    let key_hash = seed.hash(entry.key());
+                    digests[group_of(key_hash)] ^= digest_of(key_hash, entry.lru());
                 }
             });
+            let sent_digests = self.replace_digests(digests);
+            if digests != sent_digests {
+                table.for_each_in_segment(self.hash, |entry| {
+                    if !is_candidate(entry) {
+                        return;
+                    }
+                    let group = group_of(seed.hash(entry.key()));
+                    if digests[group] != sent_digests[group] {
+                        let hint = Hint { key: entry.key(), bits: entry.lru() };
+                        hint.emit(&mut batch);
+                    }
+                });
+            }
             let Some(next_hash) = next_hash else {
                 self.advance_to_next_db();
                 break;
@@ -147,10 +195,30 @@ impl AccessScan {
         batch
     }
 
+    /// Stores the digests of the current segment, and returns those of the previous pass.
+    fn replace_digests(&mut self, digests: Digests) -> Digests {
+        let segment = SegmentId { db: self.db, first_hash: self.hash };
+        if digests != Digests::default() {
+            self.digests.insert(segment, digests);
+        }
+        self.previous_digests.remove(&segment).unwrap_or_default()
+    }
+
     fn advance_to_next_db(&mut self) {
         self.db += 1;
         self.hash = 0;
     }
+}
+
+fn group_of(key_hash: u64) -> usize {
+    key_hash as usize % GROUPS
+}
+
+/// A key's contribution to the digest of its group.
+fn digest_of(key_hash: u64, bits: u32) -> u16 {
+    // The high bits of the product depend on all access bits, and in a different way for each key.
+    let product = key_hash.wrapping_mul(u64::from(bits) + 1);
+    (product >> 48) as u16
 }
 
 /// Starts a batch for the database `db`.
@@ -176,9 +244,9 @@ impl Hint<'_> {
     }
 }
 
-/// Gives existing keys the access bits in a batch from the master. None if the batch is malformed, or for another
-/// eviction policy.
-pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
+/// Merges a batch from the master into the access bits of existing keys. `loaded_at` is when the dataset was loaded.
+/// None if the batch is malformed, or for another eviction policy.
+pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8], loaded_at: UnixMillis) -> Option<()> {
     let (&meaning, rest) = batch.split_first()?;
     let (&first_clock, rest) = rest.split_first_chunk::<4>()?;
     let (&second_clock, rest) = rest.split_first_chunk::<4>()?;
@@ -212,7 +280,7 @@ pub fn apply_access_hints(keyspace: &mut Keyspace, batch: &[u8]) -> Option<()> {
         hints.push(Hint { key, bits: master_bits.wrapping_add(correction) });
     }
     for hints in hints.chunks(PREFETCH_KEYS) {
-        keyspace.set_access_bits(db, hints);
+        keyspace.merge_access_bits(db, hints, loaded_at);
     }
     Some(())
 }
@@ -240,7 +308,7 @@ impl Keyspace {
 
     /// Applies the hints whose keys exist. All buckets and then all entries are prefetched first, so that their cache
     /// misses overlap.
-    fn set_access_bits(&mut self, db: DbIndex, hints: &[Hint<'_>]) {
+    fn merge_access_bits(&mut self, db: DbIndex, hints: &[Hint<'_>], loaded_at: UnixMillis) {
         let mut hashes = smallvec::SmallVec::<[u64; PREFETCH_KEYS]>::new();
         for hint in hints {
             let hash = self.prefetch_bucket(db, hint.key);
@@ -253,7 +321,18 @@ impl Keyspace {
             // Convert the hash of the key's name to its hash in this database, which may differ in a pinned database.
             let hash = self.hash_in(db, hash);
             if let Some(mut found) = self.dbs[usize::from(db.0)].get_mut(hash, hint.key) {
-                found.entry.set_lru(hint.bits);
+                let own = found.entry.read().lru();
+                let merged = match (&self.adaptive, self.policy.access) {
+                    (Some(adaptive), _) => adaptive.merged(own, hint.bits),
+                    (None, AccessPolicy::Queues) => s3fifo::merged(own, hint.bits),
+                    (None, AccessPolicy::Lfu) => {
+                        lru::merged_frequency(own, hint.bits, &self.policy, self.now, loaded_at)
+                    }
+                    (None, AccessPolicy::Lru | AccessPolicy::Lrm) => {
+                        lru::merged_time(own, hint.bits, self.now, loaded_at)
+                    }
+                };
+                found.entry.set_lru(merged);
             }
         }
     }
@@ -283,11 +362,11 @@ impl Meaning {
 mod tests {
     use super::*;
     use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
     use crate::keyspace::KeepTtl;
     use crate::storage::{NewValue, Type};
 
     const DB: DbIndex = DbIndex(1);
+    const LOADED_AT: UnixMillis = UnixMillis(90_000_000);
 
     fn filled(seed: u64, now_s: i64) -> Keyspace {
         let mut keyspace = Keyspace::new(3, seed, KeyOrder::BySlot);
@@ -313,7 +392,7 @@ mod tests {
         assert_eq!(second.concat().len(), HEADER_BYTES + 5 + b"key:7".len());
         assert!(batches(&mut scan, &master).is_empty());
         for batch in first.iter().chain(&second) {
-            assert!(apply_access_hints(&mut replica, batch).is_some());
+            assert!(apply_access_hints(&mut replica, batch, LOADED_AT).is_some());
         }
         let idle_ms = |key: &[u8]| lru::idle_ms(replica.inspect(DB, key).unwrap().lru(), replica.now);
         assert_eq!((idle_ms(b"key:7"), idle_ms(b"key:8")), (0, 50_000));
@@ -323,9 +402,9 @@ mod tests {
     fn a_damaged_batch_or_one_of_another_policy_changes_no_key() {
         let mut replica = filled(2, 1000);
         let batch = batches(&mut AccessScan::default(), &filled(1, 0)).remove(0);
-        assert!(apply_access_hints(&mut replica, &batch[..HEADER_BYTES + 7]).is_none());
-        assert!(apply_access_hints(&mut replica, &batch[..HEADER_BYTES - 1]).is_none());
+        assert!(apply_access_hints(&mut replica, &batch[..HEADER_BYTES + 7], LOADED_AT).is_none());
+        assert!(apply_access_hints(&mut replica, &batch[..HEADER_BYTES - 1], LOADED_AT).is_none());
         replica.set_access(AccessPolicy::Lfu);
-        assert!(apply_access_hints(&mut replica, &batch).is_none());
+        assert!(apply_access_hints(&mut replica, &batch, LOADED_AT).is_none());
     }
 }

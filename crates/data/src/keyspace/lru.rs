@@ -118,6 +118,27 @@ pub fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rn
     }
 }
 
+/// The later of a replica's own access time and its master's hint. Loading stamps keys too, but is no access.
+pub(super) fn merged_time(own: u32, hint: u32, now: UnixMillis, loaded_at: UnixMillis) -> u32 {
+    let own_idle_ms = idle_ms(own, now);
+    let seconds_since_load = (now.0 / 1000).abs_diff(loaded_at.0 / 1000);
+    let is_used_since_load = own_idle_ms / 1000 < seconds_since_load;
+    if is_used_since_load && own_idle_ms < idle_ms(hint, now) { own } else { hint }
+}
+
+/// The higher of a replica's own frequency and its master's hint. The initial counter of a loaded key does not count.
+pub(super) fn merged_frequency(
+    own: u32,
+    hint: u32,
+    policy: &KeyspacePolicy,
+    now: UnixMillis,
+    loaded_at: UnixMillis,
+) -> u32 {
+    let is_initial = own == initial(policy, loaded_at);
+    let is_higher = lfu_counter(own, policy, now) > lfu_counter(hint, policy, now);
+    if is_higher && !is_initial { own } else { hint }
+}
+
 /// The key's access bits after its value is replaced.
 #[inline]
 pub(super) fn overwritten(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {

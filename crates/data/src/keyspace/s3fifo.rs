@@ -94,6 +94,17 @@ pub(super) fn used(bits: u32) -> u32 {
     if bits & USES < USES { bits + 1 } else { bits }
 }
 
+/// Merges a replica's own bits with its master's hint: the master's queue position, and the higher number of uses.
+pub(super) fn merged(own: u32, hint: u32) -> u32 {
+    let own_position = own & !USES;
+    let position = hint & !USES;
+    // A reinsertion consumes a use. A replica evicts nothing, so its counts would otherwise never fall.
+    let are_positions_known = own_position != UNKNOWN && position != UNKNOWN;
+    let is_reinserted = are_positions_known && position & MAIN != 0 && position != own_position;
+    let own_uses = (own & USES).saturating_sub(u32::from(is_reinserted));
+    position | own_uses.max(hint & USES)
+}
+
 impl Queues {
     /// The access bits of a key that is added, whatever the policy.
     #[inline]

@@ -2,11 +2,14 @@
 
 use russet_data::internal::AccessScan;
 
+use crate::base::account::Charge;
 use crate::base::time::MonoTime;
 
 #[derive(Debug, Default)]
 pub(crate) struct AccessFeed {
     pub(crate) scan: AccessScan,
+    /// The memory of `scan`.
+    pub(crate) charge: Option<Charge>,
     /// The client ID of the replica's acknowledgement link.
     pub(crate) link: Option<u64>,
     /// When the replica may next be asked to open that link.

@@ -11,7 +11,7 @@ use super::metrics::process_sample::ProcessSample;
 use super::metrics::stats::Rate;
 use super::older_replicas::OlderReplicas;
 use crate::base::account::Charge;
-use crate::base::time::MonoTime;
+use crate::base::time::{MonoTime, UnixMillis};
 use crate::cluster::node::{NodeFlags, NodeId};
 use crate::keyspace::Keyspace;
 use crate::replication::replicas::Replica;
@@ -38,6 +38,8 @@ pub struct ServerExt {
     pub included_directives: String,
     /// By the client ID of the replica.
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
+    /// When this server last finished loading a dataset.
+    pub(crate) loaded_at: UnixMillis,
     pub(crate) older_replicas: OlderReplicas,
     /// With the number of flushes before they were counted.
     pub(crate) size_histograms: (u64, SizeHistograms),

@@ -225,6 +225,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None => end,
             };
             server.keyspace.renew_access_since(access);
+            server.ext_mut().loaded_at = server.now.unix();
             server.persistence.loading = None;
             server.update_write_restrictions();
             return Some(end);

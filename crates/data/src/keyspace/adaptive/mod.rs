@@ -64,6 +64,11 @@ impl Adaptive {
         self.model.undated(0)
     }
 
+    /// Merges a replica's own bits with its master's hint.
+    pub(super) fn merged(&self, own: u32, hint: u32) -> u32 {
+        self.model.merged(own, hint)
+    }
+
     /// The clock, as the access bits hold it.
     pub(super) fn tick(&self) -> u16 {
         (self.model.refreshed(0) >> 8) as u16

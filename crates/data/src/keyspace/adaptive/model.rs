@@ -173,6 +173,16 @@ impl Model {
         History { tick: (self.tick as u16).wrapping_sub(UNKNOWN_AGE), ..History::of(bits) }.bits()
     }
 
+    /// The higher class and the later use of a replica's own bits and its master's hint.
+    pub(super) fn merged(&self, own: u32, hint: u32) -> u32 {
+        let own = History::of(own);
+        let hint = History::of(hint);
+        // A key of class 0 has never been read here.
+        let is_used_later = own.class > 0 && self.age(own) < self.age(hint);
+        let tick = if is_used_later { own.tick } else { hint.tick };
+        History { tick, class: own.class.max(hint.class) }.bits()
+    }
+
     pub(crate) fn evicted(&mut self, hash: u64, bits: u32) {
         self.keys = self.keys.saturating_sub(1);
         // If a key is evicted although a deleted key has left a vacancy, the deleted key was smaller than the new ones.

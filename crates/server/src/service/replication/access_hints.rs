@@ -5,6 +5,7 @@
 
 use russet_data::internal::{AccessScan, apply_access_hints};
 
+use crate::base::account::Account;
 use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 use crate::dispatch::memory::eviction_policy;
@@ -67,6 +68,7 @@ pub fn cron(server: &mut Server) {
     {
         feed.served_at = now;
         feed.awaits_ack = send_batch(server, &mut feed.scan, link);
+        feed.charge = Some(server.keyspace.ledger().charge_to(Account::Replication, feed.scan.memory_bytes()));
     }
     server.ext_mut().access_feeds = feeds;
 }
@@ -90,8 +92,9 @@ pub fn have_arrived(server: &Server, id: u64, replica: &Replica) -> bool {
 /// Applies a batch that this replica has received on `link`.
 pub(super) fn receive(server: &mut Server, link: LinkId, batch: &[u8]) {
     server.keyspace.now = server.now.unix();
+    let loaded_at = server.ext().loaded_at;
     // A batch that does not fit this server's policy is acknowledged too.
-    let _ = apply_access_hints(&mut server.keyspace, batch);
+    let _ = apply_access_hints(&mut server.keyspace, batch, loaded_at);
     let mut bytes = Vec::new();
     write_request(&mut bytes, &[b"REPLCONF", b"access-ack", b"1"]);
     server.actions.push(Action::Send { link, bytes });
