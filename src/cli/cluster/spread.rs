@@ -6,6 +6,7 @@ use super::failover::promote;
 use super::join;
 use super::placement::Location;
 use crate::admin::address::Address;
+use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::output::{Outcome, counted};
@@ -16,16 +17,26 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     if let Some(master) = survey.owners().find(|master| master.error.is_some() || !master.migrations.is_empty()) {
         bail!("{} is unreachable or is migrating slots; see `russet cluster check {seed}`", master.address);
     }
-    let shards: Vec<Vec<&Node>> = survey.owners().map(|master| candidates(&survey, master)).collect();
+    let mut shards = Vec::new();
+    let mut plan = Vec::new();
+    for master in survey.owners() {
+        let mut shard = vec![master];
+        for replica in connected_replicas(&survey, master) {
+            match deficiency(session, master, replica).await {
+                Some(reason) => plan.push(format!("skip {}: {reason}", replica.address)),
+                None => shard.push(replica),
+            }
+        }
+        shards.push(shard);
+    }
     let locations: Vec<Vec<Location>> =
         shards.iter().map(|shard| shard.iter().map(|node| join::location(node)).collect()).collect();
     let chosen = shards.iter().zip(choose_masters(&locations)).filter(|(_, index)| *index > 0);
     let failovers: Vec<(&Node, &Node)> = chosen.map(|(shard, index)| (shard[index], shard[0])).collect();
     if failovers.is_empty() {
-        let text = "No failover to a connected replica would spread the masters more evenly.".to_owned();
-        return Ok(Outcome::message(text).with("failovers", 0));
+        plan.push("No failover to a connected replica would spread the masters more evenly.".to_owned());
+        return Ok(Outcome::message(plan.join("\n")).with("failovers", 0));
     }
-    let mut plan = Vec::new();
     for (replica, master) in &failovers {
         plan.push(format!("promote {}, and make {} its replica", replica.address, master.address));
         plan.extend(join::warn_of_differences(session, master, replica).await);
@@ -40,12 +51,28 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     Ok(Outcome::message(text).with("failovers", failovers.len()))
 }
 
-/// A master, followed by the replicas that can replace it.
-fn candidates<'a>(survey: &'a Survey, master: &'a Node) -> Vec<&'a Node> {
+/// The replicas that could win a graceful failover.
+fn connected_replicas<'a>(survey: &'a Survey, master: &'a Node) -> Vec<&'a Node> {
     let is_fit = |replica: &&Node| {
         replica.is_link_up() && !replica.member.has_flag("nofailover") && !survey.is_outside_in_sync_set(replica)
     };
-    [master].into_iter().chain(survey.replicas_of(master).filter(is_fit)).collect()
+    survey.replicas_of(master).filter(is_fit).collect()
+}
+
+/// Why `replica` would evict keys or reject clients as the successor of `master`, if it would.
+async fn deficiency(session: &Session<'_>, master: &Node, replica: &Node) -> Option<String> {
+    let memory_limit = |node: &Node| match node.info.number("maxmemory") {
+        0 => u64::MAX,
+        bytes => bytes,
+    };
+    if memory_limit(replica) < memory_limit(master) {
+        return Some(format!("it has less maxmemory than its master {}", master.address));
+    }
+    // If the users cannot be read, the plan warns that they were not compared.
+    let expected = Settings::fetch(&session.client, master).await.ok()?;
+    let actual = Settings::fetch(&session.client, replica).await.ok()?;
+    let missing = expected.users.0.keys().find(|name| !actual.users.0.contains_key(*name))?;
+    Some(format!("it lacks the user {missing:?} of its master {}", master.address))
 }
 
 /// Returns the index of the new master of each shard, whose current master is first. Zones are balanced first, and then

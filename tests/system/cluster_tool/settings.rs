@@ -243,3 +243,24 @@ fn settings_from_outside_the_main_file_are_not_saved_unnoticed() {
         lab.ok("ping @0 --wait 10");
     }
 }
+
+#[test]
+fn spread_skips_a_replica_with_less_memory_or_missing_users() {
+    let lab = Lab::cluster(3, 1, "");
+    // Only the promotion of node 3 improves the spread.
+    for node in 0..6 {
+        let zone = if node == 3 { "two" } else { "one" };
+        lab.call::<()>(node, &format!("CONFIG SET availability-zone {zone}"));
+    }
+    lab.call::<()>(3, "CONFIG SET maxmemory 200mb");
+    assert!(lab.ok("cluster spread @0 --yes").contains("less maxmemory"));
+    for master in 0..3 {
+        lab.call::<()>(master, "CONFIG SET maxmemory 100mb");
+        lab.call::<()>(master, "ACL SETUSER shop");
+    }
+    assert!(lab.ok("cluster spread @0 --yes").contains("lacks the user \"shop\""));
+    // More memory and further users are no obstacle.
+    lab.call::<()>(3, "ACL SETUSER shop");
+    lab.call::<()>(3, "ACL SETUSER reports");
+    assert!(lab.ok("cluster spread @0 --yes").contains("with 1 failover"));
+}
