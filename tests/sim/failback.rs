@@ -133,3 +133,175 @@ fn a_stop_of_either_node_during_the_failback_loses_nothing() {
         scene.history.assert_nothing_lost(&mut scene.world);
     }
 }
+
+/// Connects a client that sends these inline commands and stays connected.
+fn connect(scene: &mut Scene, node: usize, commands: &str) -> u64 {
+    let client = scene.world.connect(node).unwrap();
+    scene.world.send(client, format!("{commands}\r\n").as_bytes());
+    scene.run(50);
+    client
+}
+
+fn fails_back(scene: &mut Scene) -> bool {
+    scene.world.run_until(FAILBACK_MS, |world| serves(world, A) && !is_master(world, B))
+}
+
+/// A cluster in which B stands in for A, which is in sync again.
+fn before_failback() -> Scene {
+    let mut scene = Scene::new(Files::Aof);
+    restart(&mut scene, &[A]);
+    scene
+}
+
+fn fails_back_after(downtime_ms: u64, window_ms: u64) -> bool {
+    let mut scene = Scene::new(Files::Aof);
+    assert_eq!(scene.ask(B, &format!("CONFIG SET cluster-failback-window {window_ms}")), "+OK");
+    scene.terminate(&[A]);
+    scene.world.run_for(downtime_ms);
+    scene.world.start(A);
+    fails_back(&mut scene)
+}
+
+#[test]
+fn a_master_that_returns_within_the_window_gets_its_role_back() {
+    assert!(fails_back_after(12_000, 0));
+    assert!(fails_back_after(12_000, 1000), "the directive only widens the window");
+    assert!(fails_back_after(25_000, 30_000));
+}
+
+#[test]
+fn a_master_that_returns_after_the_window_stays_a_replica() {
+    assert!(!fails_back_after(15_500, 0));
+    assert!(!fails_back_after(30_500, 30_000));
+}
+
+#[test]
+fn a_failback_waits_for_a_transfer_from_either_node() {
+    for node in [A, B] {
+        for request in ["REPLCONF rdb-only 1\r\nSYNC\r\n", "REPLCONF capa eof\r\nPSYNC ? -1\r\n"] {
+            let mut scene = before_failback();
+            let reader = scene.world.connect_without_reading(node, request.as_bytes());
+            assert!(!fails_back(&mut scene), "node {node}: {request}");
+            scene.world.disconnect_reader(node, reader);
+            assert!(fails_back(&mut scene), "node {node}: {request}");
+        }
+    }
+}
+
+#[test]
+fn a_failback_waits_for_a_restore_and_expires_after_ten_minutes() {
+    for (restore_ms, is_expired) in [(560_000, false), (600_000, true)] {
+        let mut scene = before_failback();
+        connect(&mut scene, B, "CLIENT SETNAME shop");
+        let restore = connect(&mut scene, B, "CLIENT SETNAME russet-restore");
+        scene.world.run_for(restore_ms);
+        assert!(serves(&scene.world, B));
+        scene.world.leave(restore);
+        assert_eq!(fails_back(&mut scene), !is_expired);
+    }
+}
+
+#[test]
+fn a_failback_that_fails_pauses_writes_once_for_less_than_three_seconds() {
+    type Fault = fn(&mut World);
+    let faults: [(&str, Fault); 4] = [
+        ("a kill", |world| world.kill(A)),
+        ("a freeze", |world| world.pause(A, 6000)),
+        ("a disk that delays the claim", |world| world.slow_disk(A, 1_200_000)),
+        ("a disk that delays the election", |world| world.slow_disk(A, 3_000_000)),
+    ];
+    for (name, fault) in faults {
+        let mut scene = before_failback();
+        let since_us = scene.world.now_us;
+        scene.world.watchers.push(Box::new(move |world| {
+            let is_paused = world.cluster(B).unwrap().is_failing_over();
+            if is_paused {
+                fault(world);
+            }
+            !is_paused
+        }));
+        scene.run(FAILBACK_MS);
+        let gap_ms = scene.history.longest_gap_ms(&scene.world, 0, since_us);
+        assert!((1000..3000).contains(&gap_ms), "{name}: {gap_ms} ms");
+        scene.world.slow_disk(A, 0);
+        if scene.world.node(A).is_none() {
+            scene.world.start(A);
+        }
+        assert!(!fails_back(&mut scene), "{name}");
+        scene.assert_nothing_lost_and_master_is(B);
+    }
+}
+
+#[test]
+fn a_stand_in_does_not_resume_writes_without_a_decision() {
+    let mut scene = before_failback();
+    scene.run(5000);
+    assert!(crate::run_closely_until(&mut scene.world, |world| world.cluster(B).unwrap().is_failing_over()));
+    for node in [A, 1, 2] {
+        scene.world.pause(node, 6000);
+    }
+    let writer = connect(&mut scene, B, "SET {b}key 1");
+    scene.run(5000);
+    assert!(scene.world.inboxes.get(&writer).is_none_or(Vec::is_empty));
+    scene.assert_nothing_lost_and_master_is(B);
+}
+
+#[test]
+fn an_operators_failover_keeps_its_own_deadline_whatever_the_disk_does() {
+    for (stall_ms, master) in [(3000, A), (5200, B)] {
+        let mut scene = before_failback();
+        scene.world.hold_job(A, Some("nodes-conf"));
+        connect(&mut scene, A, "CLUSTER FAILOVER");
+        scene.run(stall_ms);
+        scene.world.hold_job(A, None);
+        scene.assert_nothing_lost_and_master_is(master);
+    }
+}
+
+const STACK_EXCHANGE: &str = "CLIENT SETINFO lib-name SE.Redis";
+const SUBSCRIBE_EXPIRED: &str = "SUBSCRIBE __keyevent@0__:expired";
+
+#[test]
+fn clients_that_would_miss_an_unasked_role_change_are_disconnected() {
+    for is_killed in [false, true] {
+        let mut scene = Scene::new(Files::Aof);
+        scene.ask(B, "CONFIG SET notify-keyspace-events KEx");
+        let on_stand_in = connect(&mut scene, B, STACK_EXCHANGE);
+        if is_killed {
+            scene.kill_for(A, 1000);
+        } else {
+            restart(&mut scene, &[A]);
+        }
+        assert!(scene.world.hung_up.contains(&on_stand_in));
+        scene.run(1000);
+        let clients = [
+            connect(&mut scene, A, STACK_EXCHANGE),
+            connect(&mut scene, B, SUBSCRIBE_EXPIRED),
+            connect(&mut scene, B, "PSUBSCRIBE __keyspace@0__:session:*"),
+            connect(&mut scene, B, "PSUBSCRIBE *:expired"),
+        ];
+        assert!(fails_back(&mut scene));
+        scene.run(100);
+        assert_eq!(clients.map(|client| scene.world.hung_up.contains(&client)), [true; 4]);
+    }
+}
+
+#[test]
+fn other_clients_and_an_operators_failover_keep_their_connections() {
+    let mut scene = before_failback();
+    for node in [A, B] {
+        scene.ask(node, "CONFIG SET notify-keyspace-events KEx");
+    }
+    let clients = [
+        connect(&mut scene, A, "CLIENT SETINFO lib-name ioredis"),
+        connect(&mut scene, A, &format!("{STACK_EXCHANGE}\r\nSUBSCRIBE news")),
+        connect(&mut scene, A, SUBSCRIBE_EXPIRED),
+        connect(&mut scene, B, STACK_EXCHANGE),
+        connect(&mut scene, B, "PSUBSCRIBE news.*"),
+    ];
+    assert!(fails_back(&mut scene));
+    scene.settle();
+    scene.ask(B, "CLUSTER FAILOVER");
+    scene.assert_nothing_lost_and_master_is(B);
+    assert_eq!(clients.map(|client| scene.world.hung_up.contains(&client)), [false; 5]);
+}

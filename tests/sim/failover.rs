@@ -553,7 +553,7 @@ fn without_a_majority_a_shutdown_is_prompt_and_a_manual_failover_pauses_five_sec
     let gap_ms = scene.history.longest_gap_ms(&scene.world, 0, since_us);
     assert!((4500..5800).contains(&gap_ms), "{gap_ms}");
     scene.world.terminate(A);
-    scene.wait(1500, |world| world.node(A).is_none());
+    scene.wait(2500, |world| world.node(A).is_none());
     scene.world.start(A);
     scene.run(5000);
     scene.settle();

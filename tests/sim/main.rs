@@ -13,6 +13,7 @@ mod failback;
 mod failover;
 mod file_faults;
 mod full_cache;
+mod graceful_failover;
 mod handover;
 mod history;
 mod member_expiry;

@@ -1,3 +1,4 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
+pub use crate::cluster::failback::FailbackFacts;
 pub use crate::replication::features::{Feature, FeatureSet};

@@ -10,6 +10,7 @@ use crate::base::job::Wake;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 use crate::cluster::Cluster;
+use crate::cluster::failback::FailbackFacts;
 use crate::cluster::node::{Node, NodeId};
 use crate::cluster::wire::RunId;
 use crate::replication::Replication;
@@ -30,9 +31,10 @@ russet_core::workspace_methods! {
         fn forgo_failback(self: &mut Self);
         fn has_output(self: &Self) -> bool;
         fn is_arbitrating(self: &Self) -> bool;
+        fn is_role_change_unasked(self: &Self) -> bool;
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
-        fn step_failback(self: &mut Self, now: Now, is_enabled: bool, is_target_ready: bool);
+        fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);
     }
     DiskQueueMethods for DiskQueue {
         fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker);

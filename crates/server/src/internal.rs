@@ -8,6 +8,7 @@ pub use crate::acl::roles::{new_role, parse_role, resolve_roles, role_text};
 pub use crate::server::exec_conditions::{
     ExecCondition, parse as parse_exec_conditions, positions as exec_key_positions,
 };
+pub use crate::service::cluster::failback::{RESTORE_CLIENT_NAME, failback_facts};
 pub use crate::service::progress::log_progress;
 
 /// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
@@ -20,11 +21,8 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
         && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }
 
-/// Whether `cluster-failback` is enabled, and whether the server's state allows a failback now.
-pub fn failback_facts(server: &Server) -> (bool, bool) {
-    // As a master, this node would end the shard's synchronous replication.
-    let would_end_sync = server.has_in_sync_set() && !server.config.sync_replication;
-    (server.settings().cluster_failback && !would_end_sync, crate::service::cluster::is_ready_for_failback(server))
+pub mod reconnect {
+    pub use crate::service::cluster::reconnect::{after_demotion, after_promotion};
 }
 
 /// Continues the scan of `INFO keysizes`, if one is running.

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use russet_server::internal::failback_facts;
+use russet_server::internal::{failback_facts, reconnect};
 
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
@@ -77,9 +77,9 @@ impl Node {
 
     pub(super) fn failback_cron(&mut self) {
         let now = self.server.now;
-        let (is_enabled, is_target_ready) = failback_facts(&self.server);
+        let facts = failback_facts(&self.server);
         if let Some(cluster) = self.refreshed_cluster() {
-            cluster.step_failback(now, is_enabled, is_target_ready);
+            cluster.step_failback(now, facts);
         }
     }
 
@@ -204,6 +204,7 @@ impl Node {
 
     fn handle_cluster_event(&mut self, event: &Event) {
         let server = &mut self.server;
+        let is_demotion = matches!(event, Event::Replicate { .. }) && !server.is_replica();
         match event {
             Event::Replicate { host, port, has_moved: false } => replica::follow(server, host, *port),
             Event::Replicate { host, port, has_moved: true } => replica::follow_moved(server, host, *port),
@@ -228,5 +229,10 @@ impl Node {
             _ => {}
         }
         handle_event(&mut self.server, event);
+        if is_demotion {
+            reconnect::after_demotion(&mut self.server);
+        } else if matches!(event, Event::Promoted) {
+            reconnect::after_promotion(&mut self.server);
+        }
     }
 }

@@ -359,6 +359,7 @@ impl Cluster {
     /// Turns this node into a master, without assigning slots to it. `MIGRATE_TO` makes it eligible for a spare replica
     /// of another master.
     pub(super) fn become_master(&mut self) {
+        self.failback.is_role_change_unasked = self.manual.is_requested() || self.departure().is_some();
         self.manual.predecessor = None;
         let myself = self.nodes.myself_mut();
         myself.flags = myself.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(NodeFlags::MIGRATE_TO);
@@ -376,7 +377,7 @@ impl Cluster {
         let Some(shard_id) = self.nodes.get(master).map(|master| master.shard_id) else { return };
         let was_master = self.nodes.myself().is_master();
         if was_master {
-            self.cancel_failback();
+            self.note_demotion();
             self.nodes.disown(MYSELF);
             // A winner whose claim was never settled has accepted no write, so its data are still those of a replica.
             let has_replica_data = self.is_unsettled_winner() && self.candidacy.has_synced();

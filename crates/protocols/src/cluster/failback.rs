@@ -1,14 +1,15 @@
 //! Failback: a replica that replaced its master before the node timeout returns the role, so that a restart leaves the
 //! masters where they were.
 //!
-//! Only this *stand-in* remembers the former master, and only until its own role changes. It asks that node to start an
-//! ordinary manual failover, once. Deliberately absent: the state of replication and of slot migrations, which the
-//! server reports to `step_failback`.
+//! Only this *stand-in* remembers the former master. It forgets that node when its own role changes, after `EXPIRY_US`,
+//! and once the node has been silent for so long that Redis would have replaced it too. Otherwise it asks the node to
+//! start a manual failover with short timeouts. Deliberately absent: the state of replication and of slot migrations,
+//! which the server reports to `step_failback`.
 //!
 //! ```text
-//! stand-in ── the former master is ready ──> quiet period ── it ends ──> MFSTART is sent; no longer a stand-in
-//!     ^                                           │
-//!     └── an election, a migration or a restart ──┘
+//! stand-in ── the former master is ready ──> quiet period ── it ends ──> MFSTART is sent ──> writes pause, only once
+//!     ^                                           │                             │
+//!     └── an election, a transfer or a restart ───┴──── the request is ignored ─┘
 //! ```
 //!
 //! The message `KEEP` means "keep the master's role if you have it, or get it from me". A node sends it:
@@ -37,6 +38,25 @@ const JITTER_US: u64 = 2_000_000;
 const SPREAD_WAIT_US: u64 = 60_000_000;
 /// A second crash within this time is a crash loop.
 const CRASH_LOOP_US: u64 = 600_000_000;
+/// A failback that has not begun this long after the promotion is abandoned.
+const EXPIRY_US: u64 = 600_000_000;
+/// The candidate of a failback aborts it after this time. No operator has asked for the pause, so it must be short.
+pub(super) const CANDIDATE_TIMEOUT_US: u64 = 1_500_000;
+/// The stand-in starts to revoke a failback after this time, which leaves a second of three for the arbitration.
+pub(super) const REVOCATION_DELAY_US: u64 = 2_000_000;
+
+/// The server's settings and state that a failback depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct FailbackFacts {
+    pub is_enabled: bool,
+    /// The value of `cluster-failback-window`.
+    pub window_ms: u32,
+    /// True if the target replicates this node and has its access hints, and no migration, restore or pause is in
+    /// progress here.
+    pub is_target_ready: bool,
+    /// True if this node is sending a snapshot, which a change of its role would abort.
+    pub is_transferring: bool,
+}
 
 /// How a master left before its replica was promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +68,12 @@ pub(super) enum Departure {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failback {
     is_disabled: bool,
+    /// See `FailbackFacts`.
+    pub(super) is_transferring: bool,
+    /// Was this master's latest pause of writes for a failback?
+    has_paused: bool,
+    /// See `is_role_change_unasked`.
+    pub(super) is_role_change_unasked: bool,
     /// Set while this master is a stand-in.
     former: Option<FormerMaster>,
     /// The master that last sent `KEEP`, and when.
@@ -62,6 +88,9 @@ struct FormerMaster {
     quiet: Option<QuietPeriod>,
     /// When `KEEP` is sent to the node again.
     next_keep: MonoTime,
+    replaced_at: MonoTime,
+    /// Has the node been asked to take over?
+    is_asked: bool,
 }
 
 /// A time without changes in the cluster, which must pass before the failback.
@@ -87,18 +116,25 @@ impl Cluster {
         Some(self.nodes.get(self.failback.former?.key)?.id)
     }
 
-    /// Advances the failback; called periodically. `is_target_ready` is true if the target replicates this node and has
-    /// its access bits, and no migration or pause is in progress here. Access bits are the hints by which eviction
-    /// knows the recently used keys.
-    pub(crate) fn step_failback(&mut self, now: Now, is_enabled: bool, is_target_ready: bool) {
+    /// Was this node's latest promotion or demotion caused by a restart or a failback? Redis changes roles only at an
+    /// operator's request or after the node timeout.
+    pub(crate) fn is_role_change_unasked(&self) -> bool {
+        self.failback.is_role_change_unasked
+    }
+
+    /// Advances the failback; called periodically.
+    pub(crate) fn step_failback(&mut self, now: Now, facts: FailbackFacts) {
         self.now = now;
-        self.failback.is_disabled = !is_enabled;
-        if !is_enabled || self.failback_target().is_none() {
+        self.failback.is_disabled = !facts.is_enabled;
+        self.failback.is_transferring = facts.is_transferring;
+        if !facts.is_enabled || self.failback_target().is_none() {
             self.cancel_failback();
             return;
         }
+        self.cancel_overdue_failback(facts.window_ms);
         let Some(mut former) = self.failback.former else { return };
-        former.quiet = if is_target_ready { self.continue_quiet_period(former) } else { None };
+        let is_ready = facts.is_target_ready && !facts.is_transferring;
+        former.quiet = if is_ready { self.continue_quiet_period(former) } else { None };
         if now.mono >= former.next_keep {
             let is_sent = self.send_signal(former.key, KEEP);
             if is_sent {
@@ -109,8 +145,26 @@ impl Cluster {
         if let Some(period) = former.quiet
             && now.mono >= period.ends_at
         {
-            self.try_failback(former.key, period);
+            self.try_failback(former, period);
         }
+    }
+
+    /// Cancels the failback if the former master has been silent for longer than the window, or the failback has
+    /// expired. A node that returns so late stays a replica in Redis, where it does no harm if its restart has
+    /// discarded unsaved settings.
+    fn cancel_overdue_failback(&mut self, window_ms: u32) {
+        let Some(former) = self.failback.former else { return };
+        let Some(node) = self.nodes.get(former.key) else { return };
+        let window_us = self.settings.contact_timeout_us().max(u64::from(window_ms) * 1000);
+        let why = if self.now.mono.since(node.data_received) > window_us {
+            format!("it has been away for more than {} ms (see cluster-failback-window)", window_us / 1000)
+        } else if self.now.mono.since(former.replaced_at) > EXPIRY_US {
+            "the failback could not start within ten minutes".to_owned()
+        } else {
+            return;
+        };
+        log::notice(&format!("Not failing back to the former master {}: {why}", node.shown_with_address()));
+        self.cancel_failback();
     }
 
     /// Returns the running quiet period, or starts a new one. None if the cluster is not quiet.
@@ -131,8 +185,8 @@ impl Cluster {
 
     /// After the quiet period, asks the former master to take over as soon as it is in sync. A failback that would
     /// spread the masters less evenly over hosts or zones is postponed, and abandoned after `SPREAD_WAIT_US`.
-    fn try_failback(&mut self, target: NodeKey, period: QuietPeriod) {
-        let Some(node) = self.nodes.get(target) else { return };
+    fn try_failback(&mut self, former: FormerMaster, period: QuietPeriod) {
+        let Some(node) = self.nodes.get(former.key) else { return };
         let shown = node.shown_with_address();
         if self.worsens_spread(node) {
             if self.now.mono.since(period.ends_at) >= SPREAD_WAIT_US {
@@ -143,10 +197,32 @@ impl Cluster {
             }
         } else if node.process.is_in_sync {
             log::notice(&format!("Failing back to the former master {shown}"));
-            self.send_to(target, Body::MfStart);
-            // There is only one attempt.
-            self.failback.former = None;
+            self.send_to(former.key, Body::MfStart);
+            // A target that is busy ignores the request, and is asked again after another quiet period.
+            self.failback.former = Some(FormerMaster { quiet: None, is_asked: true, ..former });
         }
+    }
+
+    /// Records that this master pauses writes for `candidate`, and returns whether that failover is a failback.
+    pub(super) fn note_pause_for(&mut self, candidate: NodeKey) -> bool {
+        let is_asked = self.failback.former.is_some_and(|former| former.key == candidate && former.is_asked);
+        let is_failback = is_asked && !self.readiness.is_shutting_down;
+        self.failback.has_paused = is_failback;
+        if is_failback {
+            // A failback pauses writes only once, whatever its outcome.
+            self.cancel_failback();
+        }
+        is_failback
+    }
+
+    /// Records why this master becomes a replica, and ends its time as a stand-in.
+    pub(super) fn note_demotion(&mut self) {
+        let is_failback = self.failback.has_paused && self.is_failing_over();
+        // A restarted master accepts clients before it yields, or learns that it has been replaced.
+        let is_replaced_early = self.confirmation.is_some() || self.in_sync.is_excluded;
+        self.failback.is_role_change_unasked = is_failback || is_replaced_early;
+        self.failback.has_paused = false;
+        self.cancel_failback();
     }
 
     /// Makes this node, which has just replaced `master` before the node timeout, its stand-in. There is no failback if
@@ -167,7 +243,8 @@ impl Cluster {
                 return;
             }
         }
-        self.failback.former = Some(FormerMaster { key: master, quiet: None, next_keep: now });
+        self.failback.former =
+            Some(FormerMaster { key: master, quiet: None, next_keep: now, replaced_at: now, is_asked: false });
     }
 
     pub(super) fn cancel_failback(&mut self) {

@@ -18,7 +18,7 @@ use super::arbitration::{Dispute, Party};
 use super::node::{MYSELF, NodeId, NodeKey};
 use super::shutdown_failover::ShutdownFailover;
 use super::wire::{Body, Header, Kind, RunId, StatusFlags};
-use super::{Cluster, Event, SaveNeed};
+use super::{Cluster, Event, SaveNeed, failback};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
@@ -40,7 +40,7 @@ pub enum Failover {
 /// The replica's side of a manual failover.
 #[derive(Clone, Copy, Debug)]
 struct Replica {
-    /// When this replica aborts the failover.
+    /// When this replica aborts the failover. Nothing may postpone this, because the master's pause ends regardless.
     until: MonoTime,
     /// The run ID of the master process that was asked to pause.
     master_run: Option<RunId>,
@@ -72,10 +72,23 @@ struct Master {
     /// The latest end of the pause: twice the replica's timeout.
     pause_end: MonoTime,
     is_revocable: bool,
+    /// When a failback is aborted, provided that it is still revocable.
+    failback_until: Option<MonoTime>,
     replica: NodeKey,
     /// The link on which the replica requested the failover.
     link: u64,
     has_sent_offset: bool,
+}
+
+impl Master {
+    /// When this master stops waiting for its replica's claim.
+    fn deadline(&self) -> MonoTime {
+        match self.failback_until {
+            // Without an arbitration, an early abort would resume writes although the replica may have won.
+            Some(failback_until) if self.is_revocable => self.until.min(failback_until),
+            _ => self.until,
+        }
+    }
 }
 
 /// A replica's request for a failover, which waits until the dispute about an earlier failover is settled.
@@ -186,15 +199,25 @@ impl Cluster {
     fn handle_takeover_request(&mut self, master: NodeKey) {
         // `is_not_durable` means that persistence is failing, or that the first AOF is still being written.
         let is_fit = self.local.is_master_link_up && self.allows_automatic_failover() && !self.readiness.is_not_durable;
-        if is_fit && self.manual.as_replica.is_none() {
-            let is_leaving = self.master_node().is_some_and(|node| node.process.status.has(StatusFlags::SHUTTING_DOWN));
-            let why = if is_leaving { "is shutting down" } else { "returns its role to this node" };
-            log::notice(&format!("The master {why}; starting a graceful failover."));
-            let is_forced = false;
-            self.begin_manual_failover(master, is_forced);
-            if let Some(replica) = &mut self.manual.as_replica {
-                replica.is_requested = true;
-            }
+        if !is_fit || self.manual.as_replica.is_some() {
+            return;
+        }
+        let Some(node) = self.nodes.get(master) else { return };
+        // The request follows the announcement of a shutdown on the inbound link.
+        let is_leaving = node.process.inbound_flags.has(StatusFlags::SHUTTING_DOWN);
+        let is_failback = node.process.status.is_from_russet() && !is_leaving;
+        if is_failback && self.failback.is_transferring {
+            log::notice("Postponing the failback, because this node is sending a snapshot.");
+            return;
+        }
+        let why = if is_failback { "returns its role to this node" } else { "is shutting down" };
+        log::notice(&format!("The master {why}; starting a graceful failover."));
+        let is_forced = false;
+        self.begin_manual_failover(master, is_forced);
+        let Some(replica) = &mut self.manual.as_replica else { return };
+        replica.is_requested = true;
+        if is_failback {
+            replica.until = replica.until.min(self.now.mono.plus_us(failback::CANDIDATE_TIMEOUT_US));
         }
     }
 
@@ -223,8 +246,17 @@ impl Cluster {
         // `can_arbitrate_with` assumes support in a node that has sent no heartbeat yet, so require a heartbeat.
         let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
         let until = if is_revocable { self.now.mono.plus_us(self.revocation_delay_us()) } else { pause_end };
-        self.manual.as_master =
-            Some(Master { until, pause_end, is_revocable, replica: sender, link, has_sent_offset: false });
+        let is_failback = self.note_pause_for(sender);
+        let failback_until = is_failback.then_some(self.now.mono.plus_us(failback::REVOCATION_DELAY_US));
+        self.manual.as_master = Some(Master {
+            until,
+            pause_end,
+            is_revocable,
+            failback_until,
+            replica: sender,
+            link,
+            has_sent_offset: false,
+        });
         self.emit_event(Event::PauseWrites { until: pause_end });
     }
 
@@ -320,8 +352,11 @@ impl Cluster {
             debug_assert!(replica.can_start, "a forced failover waits for nothing");
             return;
         }
+        // With two voters, the election needs the master's own vote. The master stores the dispute with that vote, so
+        // it accepts no write without an arbitration, even after a restart. Its link may therefore break meanwhile.
+        let survives_restart = replica.can_start && replica.revocation.is_some() && self.nodes.voter_count() == 2;
         // Offsets can be compared only within the stream of the process that has paused.
-        let is_comparable = self.local.is_master_link_up && !self.local.is_incomplete;
+        let is_comparable = (self.local.is_master_link_up || survives_restart) && !self.local.is_incomplete;
         let has_all = is_comparable && replica.master_offset.is_some_and(|offset| self.local.repl_offset >= offset);
         if replica.can_start {
             // If the link has broken, the master may have restarted unnoticed, which would have ended its pause.
@@ -352,7 +387,7 @@ impl Cluster {
         debug_assert!(self.nodes.myself().is_master(), "a demotion ends the pause");
         debug_assert!(self.arbitration.is_none(), "an arbitration defers further failovers");
         let now = self.now.mono;
-        if now >= master.until {
+        if now >= master.deadline() {
             log::warning("Manual failover timed out.");
             self.abort_pause();
             // If this master requested the failover for its shutdown, it asks no further replica: a second attempt
@@ -372,7 +407,7 @@ impl Cluster {
             let ping = self.heartbeat(Some(master.replica), Kind::Ping);
             self.send_on(master.link, ping);
         }
-        self.wake_at(master.until);
+        self.wake_at(master.deadline());
     }
 
     /// Stops waiting for this master's replica to take over. If the replica may have won, writes stay paused for an

@@ -13,7 +13,7 @@ mod candidacy;
 mod claim;
 mod confirmation;
 mod election;
-mod failback;
+pub(crate) mod failback;
 mod failure;
 mod gossip;
 mod links;

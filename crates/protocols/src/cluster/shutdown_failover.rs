@@ -23,8 +23,9 @@ use super::wire::{Body, Durability, Kind, Status, StatusFlags};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
-/// How long a replica has to start the requested failover before the master asks the next replica.
-const ANSWER_US: u64 = 1_000_000;
+/// How long the voters have to answer, and a replica to start the requested failover. TCP needs 1.4 s for three
+/// retransmissions. The master keeps serving meanwhile.
+const ANSWER_US: u64 = 2_000_000;
 /// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
 /// stop within this time, and every node keeps its role.
 pub const JOINT_STOP_US: u64 = 500_000;

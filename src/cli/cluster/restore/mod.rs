@@ -24,7 +24,7 @@ use crate::cli::output::{BYTES, Outcome, bar, counted};
 use crate::cli::session::{Session, unacknowledged_bytes};
 use crate::search::catalog;
 use source::Source;
-use writer::{Writer, encode_payload};
+use writer::{Writer, announce_restore, encode_payload};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// An allowance for the parts of a RESTORE request other than its key and payload, and for pipelined requests in the
@@ -62,6 +62,11 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     // Survey and plan again, because verification and the prompt may have taken a long time.
     let survey = destination(session, seed).await?;
+    // These connections postpone a failback until the restore returns.
+    let mut announcements = Vec::new();
+    for master in survey.owners() {
+        announcements.push(announce_restore(session, master).await?);
+    }
     plan(session, &survey, &source, arguments).await?;
     let written = write(session, &survey, &source, arguments).await;
     written.map_err(|error| error.with_hint("The restore is incomplete. Repeat the command to complete it."))?;

@@ -2,9 +2,11 @@
 
 use std::io::Write;
 
-use crate::admin::Result;
+use russet_server::internal::RESTORE_CLIENT_NAME;
+
 use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::Node;
+use crate::admin::{ErrorKind, Result};
 use crate::base::crc::crc64;
 use crate::cli::session::Session;
 use crate::persistence::rdb::encode::{self, Compression, Form};
@@ -25,7 +27,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) async fn open(session: &Session<'_>, master: &'a Node) -> Result<Writer<'a>> {
-        let connection = session.transfer_connection(&master.address).await?;
+        let connection = announce_restore(session, master).await?;
         Ok(Writer { master, connection, db: 0, batch: Vec::new(), batched: 0, in_flight: 0 })
     }
 
@@ -86,6 +88,16 @@ impl<'a> Writer<'a> {
             })?;
         }
         Ok(())
+    }
+}
+
+/// Opens a connection to `master`, which starts no failback while the connection is open.
+pub(super) async fn announce_restore(session: &Session<'_>, master: &Node) -> Result<Connection> {
+    let mut connection = session.transfer_connection(&master.address).await?;
+    match connection.call(&["CLIENT", "SETNAME", RESTORE_CLIENT_NAME]).await {
+        Err(error) if matches!(error.kind, ErrorKind::Connection(_)) => Err(error),
+        // A user who may not set a name can still restore.
+        _ => Ok(connection),
     }
 }
 

@@ -1,8 +1,10 @@
 //! Connects the cluster's state machine to the server: the facts that it needs, and the effects of its events on
 //! clients and keys. Deliberately absent: the bus protocol (`crate::cluster`). Called by `node` and `commands`.
 
+pub(crate) mod failback;
 pub mod migrate;
 pub mod nodes_conf;
+pub(crate) mod reconnect;
 pub mod repair;
 pub mod setslot;
 
@@ -18,17 +20,14 @@ use crate::config::{AppendFsync, Config};
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::persistence::last_run::LastRun;
-use crate::prelude::*;
 use crate::pubsub::Kind;
-use crate::replication::replicas::Replica;
 use crate::server::client::messages::{publish, send};
 use crate::server::slot_migration::SlotMigrations;
 use crate::server::{ClientFlags, ClientId, PauseCause, Server};
 use crate::service::slot_migration::MigrationContext;
 
-use super::replication::{access_hints, replica};
+use super::replication::replica;
 use super::slot_migration::{export, import, leftovers};
-use super::sync_replication::master::is_successor;
 use crate::dispatch::redirect::redirect_blocked;
 
 /// The facts that decide whether this node may serve or be promoted.
@@ -55,21 +54,6 @@ pub fn readiness(server: &Server) -> Readiness {
         has_complete_stream: master.is_some_and(|master| master.has_complete_stream),
         has_master_yielded: master.is_some_and(|master| master.has_yielded),
     }
-}
-
-/// Does the target of a failback replicate this master, with its access bits, while nothing else is in progress here?
-pub(crate) fn is_ready_for_failback(server: &Server) -> bool {
-    let Some(target) = server.cluster.as_ref().and_then(|cluster| cluster.failback_target()) else { return false };
-    let is_ready = |(id, replica): (u64, &Replica)| {
-        replica.node_id == target.as_bytes()
-            && replica.is_online()
-            && access_hints::have_arrived(server, id, replica)
-            && (!server.has_in_sync_set() || is_successor(server.sync_replication.as_deref(), replica, server.now.mono))
-    };
-    server.pause.until.is_none()
-        && server.slot_moves.exports.is_empty()
-        && server.slot_moves.imports.is_empty()
-        && server.replication.replicas.iter().any(is_ready)
 }
 
 pub(super) fn durability(config: &Config) -> Durability {
