@@ -183,7 +183,7 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
         // The nulls are absent after `helm upgrade --reuse-values`.
         "autoJoin=false,auth.password=a \"quoted\" password,config=timeout 100,commonLabels.a=b,podLabels.c=d,\
          enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null,proxy=null,\
-         shrink=null,serviceMesh=null,spreadMasters=null",
+         shrink=null,serviceMesh=null,spreadMasters=null,failbackWindowSeconds=null",
     ];
     let files = [0, 1, 2, 3].map(|index| dir.join(format!("{index}.yaml")));
     for (values, file) in variants.into_iter().zip(&files) {
@@ -228,6 +228,18 @@ fn the_charts_switches_for_meshes_shrinking_and_spreading_take_effect() {
     assert!(!renders("shrink.enabled=false", "helm.sh/hook"));
     assert!(renders("spreadMasters=null", "SPREAD_MASTERS: \"true\"\n"));
     assert!(renders("spreadMasters=false", "SPREAD_MASTERS: \"false\"\n"));
+}
+
+#[test]
+fn the_chart_widens_the_failback_window_unless_the_image_is_too_old() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let render = |values: &str| stdout_of(&mut helm("template", values));
+    assert!(render("shards=3").contains("- --cluster-failback-window\n            - \"300000\"\n"));
+    for values in ["image.tag=0.4.0", "failbackWindowSeconds=0", "failbackWindowSeconds=null", "mode=standalone"] {
+        assert!(!render(values).contains("cluster-failback-window"), "{values}");
+    }
 }
 
 #[test]

@@ -31,6 +31,9 @@ autoJoin: true
 joinResources: {}
 # When a pod starts, that container evens out the masters over the machines by graceful failovers. So does the Job.
 spreadMasters: true
+# A master whose pod is back within this time gets its role again (cluster-failback-window). 0 leaves the directive
+# unset, which an image of Russet 0.4.0 or earlier needs unless its tag is its version.
+failbackWindowSeconds: 300
 
 proxy:
   # Adds the Service NAME-proxy, which presents a cluster as one standalone server to clients without cluster support.

@@ -37,6 +37,12 @@ spec:
             # Places a master and its replicas on different machines.
             - --availability-zone
             - $(NODE_NAME)
+            {{- /* This is an option, because pods that still run an older image read the configuration file too. */}}
+            {{- $lacksWindow := regexMatch `^v?0\.([1-3]\.\d+|4\.0)\b` (toString .Values.image.tag) }}
+            {{- if and .Values.failbackWindowSeconds (not $lacksWindow) }}
+            - --cluster-failback-window
+            - {{ mul .Values.failbackWindowSeconds 1000 | quote }}
+            {{- end }}
             {{- end }}
           {{- end }}
           ports:
