@@ -88,6 +88,26 @@ pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64
     is_known
 }
 
+/// Gives Valkey's second connection the version that its first has announced, which selects the snapshot's format.
+/// Valkey 9.1.0 announces none on the second connection, and names its first only after the snapshot has begun. The
+/// two are therefore matched by IP address and listening port. Called when `client` sends SYNC.
+pub(super) fn inherit_version(cx: &mut ReplicationContext<'_>, client: u64) {
+    let Some(second) = cx.replication.replicas.get(client) else { return };
+    if second.channel != Channel::Snapshot(None) || second.version.is_some() {
+        return;
+    }
+    let name = master::name_of(cx.replication, cx.clients, client);
+    let mut version = None;
+    // The newest matching connection counts, because an older one may remain from before a restart of the replica.
+    for (other_client, other) in cx.replication.replicas.iter() {
+        let awaits_second = other.capa_dual_channel && !other.is_attached();
+        if awaits_second && master::name_of(cx.replication, cx.clients, other_client) == name {
+            version = other.version;
+        }
+    }
+    cx.replication.replicas.of(client, cx.now.mono).version = version;
+}
+
 /// The deadline for a replica to request the stream that follows its snapshot.
 fn stream_request_deadline(cx: &ReplicationContext<'_>) -> MonoTime {
     cx.now.mono.plus_us(cx.config.repl_timeout.max(1) as u64 * SECOND_US)

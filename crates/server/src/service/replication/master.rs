@@ -192,6 +192,7 @@ fn begin_full_sync(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> 
 pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
     let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return };
     history::activate(server);
+    dual_channel::inherit_version(&mut ReplicationContext::of(server), client);
     await_snapshot(&mut ReplicationContext::of(server), client);
     server.replication.replicas.of(client, server.now.mono).uses_sync = true;
     // Record the features that the replica's version lacks.
