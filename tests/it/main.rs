@@ -17,6 +17,7 @@ mod environment;
 mod eviction;
 mod fuzz_smoke;
 mod hits;
+mod idle_timeout;
 #[path = "../support/info.rs"]
 mod info;
 mod keyspace;

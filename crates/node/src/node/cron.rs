@@ -31,11 +31,29 @@ const MEMORY_POLL_US: u64 = 200;
 const SNAPSHOT_IDLE_US: u64 = 1000;
 /// The maximum number of clients checked in one run of cron, unless more are needed to check each client once a second.
 const CLIENTS_PER_CRON: usize = 200;
+/// The time that the event loop and the I/O threads get to notice all readable sockets, which can take several polls.
+const POLL_ALL_US: u64 = 50_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Cron {
     last: Option<MonoTime>,
     next_client: ClientId,
+    /// All requests that arrived before this time have been read. Idle time is measured up to here, because after a
+    /// stall of the event loop, a client that looks idle may have a request in its socket.
+    read_until: MonoTime,
+    /// The next value of `read_until`.
+    next_read_until: MonoTime,
+}
+
+impl Cron {
+    /// Advances `read_until`. `unread_since` is when the oldest input that is still unread was noticed.
+    fn note_reading_progress(&mut self, now: MonoTime, unread_since: Option<MonoTime>) {
+        let oldest_unread = unread_since.unwrap_or(now);
+        if oldest_unread.since(self.next_read_until) >= POLL_ALL_US {
+            self.read_until = self.next_read_until;
+            self.next_read_until = now;
+        }
+    }
 }
 
 /// Microseconds until a key that expires at `at_ms` counts as expired: that millisecond must be over. A client can set
@@ -286,6 +304,7 @@ impl Node {
         let count = (self.server.clients.len() / hz + 5).min(CLIENTS_PER_CRON.max(self.server.clients.len() / hz));
         let timeout = self.server.config.timeout.max(0) as u64;
         let now = self.server.now.mono;
+        self.cron.note_reading_progress(now, self.scheduler.unread_since);
         for _ in 0..count.min(self.server.clients.len()) {
             let server = &mut self.server;
             let Some(id) = server.clients.next_after(self.cron.next_client) else { return };
@@ -323,7 +342,7 @@ impl Node {
                 && server.proxy.busy_session(index).is_none()
                 && !client.is_gone()
                 && !client.is_subscriber()
-                && now.since(client.last_interaction) / 1_000_000 > timeout
+                && self.cron.read_until.since(client.last_interaction) / 1_000_000 > timeout
             {
                 super::log_closing(client, "idle");
                 server.close_client(id, false);

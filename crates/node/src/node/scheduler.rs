@@ -58,7 +58,7 @@ pub(super) struct Scheduler {
     pub(super) deadline_us: u64,
     /// The client whose queued input is executing.
     pub(super) serving: Option<ClientIndex>,
-    unread_since: Option<MonoTime>,
+    pub(super) unread_since: Option<MonoTime>,
     /// The start of the previous turn: the earliest time of any close that this turn detects.
     pub(super) previous_turn: MonoTime,
     /// The time until which requests that bypassed the queue have used up their share.
