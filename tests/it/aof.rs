@@ -735,8 +735,9 @@ fn half_committed(lines: &[(&str, &str)], rewrite: &str) -> TestNode {
     assert_eq!(node.read("writer").as_deref(), Some("(int) 2"));
     assert!(node.node.server.persistence.aof.committing.is_some());
     let durable = read_all(&node.host.disk, Path::new(MANIFEST)).unwrap_or_default();
-    // The directory, its parent and the manifest are synced first.
-    node.host.disk.fail_one_sync(Some(3));
+    // The directory, its parent and the manifest are synced first, and so is an incremental file that replaces another.
+    let earlier_syncs = if rewrite == "BGREWRITEAOF" { 4 } else { 3 };
+    node.host.disk.fail_one_sync(Some(earlier_syncs));
     node.host.holds_jobs.set(false);
     node.advance_ms(10);
     assert_ne!(text_of(&node.host.disk, MANIFEST).into_bytes(), durable, "the manifest is installed");
@@ -1376,23 +1377,5 @@ fn a_kill_at_any_step_of_the_background_work_loses_no_acknowledged_write() {
                 assert!(replies[2] || held == "aof", "only a manifest update or an fsync holds a reply");
             }
         }
-    }
-}
-
-#[test]
-fn a_long_fsync_comes_before_a_rewrite_instead_of_holding_its_writers() {
-    for percentage in ["0", "100"] {
-        let mut node = start(&[YES, ("appendfsync", "no"), ("auto-aof-rewrite-percentage", percentage)]);
-        node.host.held_job.set(Some("aof"));
-        let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'v'; 1 << 20]]);
-        (0..65).for_each(|_| node.send("writer", &request));
-        if percentage == "0" {
-            assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting scheduled");
-        }
-        node.advance_ms(1000);
-        assert!(node.ask("INCR n") == "(int) 1" && !node.node.server.persistence.aof.is_rewriting());
-        node.host.held_job.set(None);
-        node.advance_ms(1000);
-        assert_eq!(node.node.server.persistence.aof.rewrites, 1);
     }
 }

@@ -185,7 +185,7 @@ fn a_backup_waits_for_a_running_save() {
 }
 
 #[test]
-fn a_backup_waits_for_the_fsync_of_a_large_unsynced_aof() {
+fn a_backup_begins_without_waiting_for_the_fsync_of_a_large_unsynced_aof() {
     let mut node = start(&[YES, ("appendfsync", "no"), ("auto-aof-rewrite-percentage", "0")]);
     let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'v'; 1 << 20]]);
     // The fsync for the first backup, which is aborted, must not count for the second.
@@ -196,7 +196,7 @@ fn a_backup_waits_for_the_fsync_of_a_large_unsynced_aof() {
         }
         assert_eq!(node.ask("BACKUP START"), "OK");
         node.advance_ms(1000);
-        assert_eq!(state(&mut node), "pending");
+        assert_eq!(state(&mut node), "snapshotting");
         assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:0"));
         if is_aborted {
             node.send("operator", b"BACKUP ABORT\r\n");
@@ -207,7 +207,7 @@ fn a_backup_waits_for_the_fsync_of_a_large_unsynced_aof() {
     assert_eq!(state(&mut node), "incrementing");
     assert_eq!(node.ask("BACKUP SEAL"), "OK");
     node.advance_ms(1000);
-    assert_eq!(node.node.server.persistence.aof.rewrites, 1);
+    assert_eq!(node.node.server.persistence.aof.rewrites, 2);
     assert_eq!(restored(&node.host.disk.after_crash()).ask("STRLEN k"), "(int) 1048576");
 }
 

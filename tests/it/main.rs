@@ -2,6 +2,7 @@
 
 mod aof;
 mod aof_faults;
+mod aof_rewrite;
 mod backpressure;
 mod backup;
 mod bounds;

@@ -36,6 +36,7 @@ mod silent_winner;
 mod slot_assignment;
 mod slot_events;
 mod slots;
+mod slow_disk;
 mod sweep;
 mod sync;
 mod world;

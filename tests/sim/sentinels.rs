@@ -244,6 +244,31 @@ impl Votes {
 }
 
 #[test]
+fn sentinels_replace_a_master_whose_hung_fsync_holds_a_reply() {
+    let mut group = Group::start(1, 3);
+    let world = &mut group.world;
+    world.hold_job(0, Some("aof"));
+    let client = world.connect(0).expect("a connection");
+    world.send(client, b"SET key held\r\n");
+    let is_replica = |world: &mut World, index| world.node(index).is_some_and(|node| node.server.is_replica());
+    assert!(world.run_until(DOWN_AFTER_MS + 4000, |world| (1..SERVERS).any(|index| !is_replica(world, index))));
+    assert!(world.run_until(HEALING_MS, |world| is_replica(world, 0)));
+    world.hold_job(0, None);
+    assert!(world.run_until(HEALING_MS, |world| is_settled(world).is_some()));
+    assert!(world.inboxes.get(&client).is_none_or(Vec::is_empty));
+}
+
+#[test]
+fn sentinels_keep_a_master_whose_background_fsync_hangs() {
+    let mut group = Group::with_persistence(1, 3, "appendonly yes\nappendfsync everysec");
+    let world = &mut group.world;
+    world.hold_job(0, Some("aof"));
+    let client = world.connect(0).expect("a connection");
+    world.send(client, b"SET key v\r\nWAITAOF 1 0 0\r\n");
+    assert!(!world.run_until(4 * DOWN_AFTER_MS, |world| is_settled(world) != Some(0)));
+}
+
+#[test]
 fn one_sentinel_leads_an_epoch_and_every_group_heals() {
     let first = environment::number("RUSSET_SIM_SEED", 1);
     let mut virtual_us = 0;

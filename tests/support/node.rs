@@ -141,7 +141,8 @@ impl Host for TestHost {
 
     fn wait_for_jobs_at_most(&mut self, us: u64) {
         let is_stalled = interceptor::current().is_some_and(|interceptor| interceptor.is_job_stalled());
-        if self.quick_jobs.get() && !is_stalled {
+        // The wait for a suspended AOF job must reach its timeout.
+        if self.quick_jobs.get() && !is_stalled && self.held_job.get() != Some("aof") {
             let held = self.holds_jobs.replace(false);
             self.run_jobs();
             self.holds_jobs.set(held);

@@ -3,6 +3,7 @@
 pub use crate::keyspace::access_hints::{AccessScan, apply_access_hints};
 pub use crate::keyspace::adaptive::{maintain_adaptive, restored_bits};
 pub use crate::keyspace::size_histograms::SizeHistograms;
+pub use crate::persistence::aof::successor::Successor;
 pub use crate::persistence::rdb::redis_8_12::{
     COMMANDS_IN_RDB, FEATURES_FIELD, VERSION_REDIS_8_12, dump_with_blessing, features_field, is_intact_payload,
     is_newer_payload,

@@ -1,23 +1,28 @@
 //! Methods that Russet's other crates call, but that are not part of the library. See `russet_core::prelude`.
 
+use std::sync::Arc;
+
 pub use russet_search::prelude::*;
 use russet_timeseries::{LabelIndex, Labels};
 
 use crate::base::account::{Account, Ledger};
+use crate::base::disk::DiskFile;
 use crate::base::slot::Slot;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::evict::EvictionPolicy;
 use crate::keyspace::features::Features;
 use crate::keyspace::retention::Retention;
 use crate::keyspace::{Db, DbIndex, KeepTtl, Keyspace};
-use crate::persistence::aof::background::{Background, NewManifest};
+use crate::persistence::aof::background::{Background, Commit, NewManifest};
 use crate::persistence::aof::loader::AofSource;
 use crate::persistence::aof::reader::CommandBatch;
+use crate::persistence::aof::successor::Successor;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::claims::Claims;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
+use crate::persistence::state_file::StateFile;
 use crate::persistence::workers::Workers;
 use crate::search::index::DocId;
 use crate::storage::{EntryMut, NewValue, OwnedEntry, Shared, Type};
@@ -27,13 +32,19 @@ russet_core::workspace_methods! {
         fn with_workers(self: Self, workers: Option<Workers>) -> Self;
     }
     AofWriterMethods for Writer {
-        fn note_sync(self: &mut Self);
-        fn unsynced_bytes(self: &Self) -> u64;
+        fn attach_successor(self: &mut Self, successor: Successor);
+        fn detach_successor(self: &mut Self) -> Option<Box<Successor>>;
+        fn poll_writeback(self: &mut Self) -> Option<Arc<dyn DiskFile>>;
+        fn successor(self: &Self) -> Option<&Successor>;
+        fn switch_to_successor(self: &mut Self) -> Option<Arc<dyn DiskFile>>;
     }
     BackgroundMethods for Background {
+        fn commit_with_successor(self: &mut Self, commit: Box<Commit>, successor: Arc<dyn DiskFile>);
+        fn current_call(self: &Self) -> Option<u64>;
         fn is_listing(self: &Self) -> bool;
         fn is_syncing(self: &Self) -> bool;
         fn list_new_file(self: &mut Self, manifest: NewManifest);
+        fn start_writeback(self: &mut Self, file: Arc<dyn DiskFile>);
         fn take_listed(self: &mut Self, done: u64) -> bool;
     }
     BuildLimitsMethods for BuildLimits {
@@ -93,5 +104,8 @@ russet_core::workspace_methods! {
     }
     RetentionMethods for Retention {
         fn retain_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
+    }
+    StateFileMethods for StateFile {
+        fn current_call(self: &Self) -> Option<u64>;
     }
 }

@@ -32,6 +32,8 @@ russet_core::workspace_methods! {
         fn has_output(self: &Self) -> bool;
         fn is_arbitrating(self: &Self) -> bool;
         fn is_role_change_unasked(self: &Self) -> bool;
+        fn is_replaceable(self: &Self) -> bool;
+        fn note_held_packets(self: &mut Self, has_held_packets: bool);
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
         fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);

@@ -42,6 +42,11 @@ pub mod access_hints {
     pub use crate::service::replication::access_hints::{cron, handle_ack};
 }
 
+/// A master whose disk hangs.
+pub mod disk_stall {
+    pub use crate::service::disk_stall::{STALL_US, has_eligible_replica, has_unsynced_replies, is_silent, update};
+}
+
 /// CACHE.STATS.
 pub mod cache_stats {
     use russet_data::internal::cache_stats::Limit;

@@ -15,6 +15,7 @@ use crate::server::memory::Memory;
 use crate::server::overload::Users;
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Propagation, Server};
+use crate::service::cluster::nodes_conf::NodesConf;
 
 russet_core::workspace_methods! {
     AclMethods for Acl {
@@ -46,6 +47,10 @@ russet_core::workspace_methods! {
     }
     MemoryMethods for Memory {
         fn allow_spill(self: &Self, out: &mut Output);
+    }
+    NodesConfMethods for NodesConf {
+        fn has_held_packets(self: &Self) -> bool;
+        fn set_silent(self: &mut Self, is_silent: bool);
     }
     PropagationMethods for Propagation {
         fn note_feature(self: &mut Self, feature: Feature);

@@ -4,6 +4,7 @@
 
 pub mod aof;
 pub mod backup;
+mod call_count;
 pub mod claims;
 pub mod convert;
 pub mod last_run;

@@ -15,6 +15,8 @@ use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
+use super::call_count::CallCount;
+
 /// Microseconds between retries of a failed write.
 const RETRY_US: u64 = 1_000_000;
 
@@ -36,6 +38,7 @@ struct WriteRequest {
 struct Results {
     written: AtomicU64,
     failed: AtomicU64,
+    calls: CallCount,
 }
 
 impl StateFile {
@@ -90,6 +93,12 @@ impl StateFile {
         }
     }
 
+    /// The number of the file call in progress, if any.
+    pub(crate) fn current_call(&self) -> Option<u64> {
+        let is_in_flight = self.is_written(self.ordered).is_none();
+        is_in_flight.then(|| self.results.calls.current())
+    }
+
     /// Returns true if the last write has failed and a retry is due. It then starts the next retry interval.
     pub fn take_retry(&mut self, now: MonoTime) -> bool {
         let is_due = self.is_written(self.ordered) == Some(false) && now >= self.retry_at;
@@ -119,6 +128,7 @@ impl WriteJob {
         // Sync even if no caller waits for this version. Otherwise the file could be empty after a power failure, and
         // the node would start as a new node.
         file.sync()?;
+        self.results.calls.advance();
         self.disk.rename(&temp, &self.path)?;
         self.disk.sync_dir(parent(&self.path))
     }
@@ -141,6 +151,7 @@ impl Job for WriteJob {
                             self.results.failed.store(request.number, Ordering::Release);
                         }
                     }
+                    self.results.calls.advance();
                     (self.wake)();
                 }
                 Received::Empty => return Progress::Idle,

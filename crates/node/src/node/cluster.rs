@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use russet_server::internal::{failback_facts, reconnect};
+use russet_server::internal::{disk_stall, failback_facts, reconnect};
 
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
@@ -61,6 +61,15 @@ impl Node {
         if cluster.has_output() { Some(MonoTime(0)) } else { cluster.poll_timeout() }
     }
 
+    /// Decides whether a hung disk silences this node. If so, the packets of its cluster bus are held.
+    pub(super) fn update_disk_stall(&mut self) {
+        let file = self.nodes_conf.as_ref().map(|conf| &conf.file);
+        disk_stall::update(&mut self.server, file);
+        if let Some(conf) = &mut self.nodes_conf {
+            conf.set_silent(disk_stall::is_silent(&self.server));
+        }
+    }
+
     /// Runs the cluster's timers that are due, and executes the state machine's outputs.
     pub(super) fn run_cluster(&mut self) {
         let now = self.server.now;
@@ -88,6 +97,8 @@ impl Node {
         let readiness = readiness(&self.server);
         let is_settled =
             self.server.is_all_committed() && !slot_transfer::is_pending(self.server.sync_replication.as_deref());
+        // A graceful failover waits for these replies, because a demotion could discard them.
+        let has_unsynced_replies = disk_stall::has_unsynced_replies(&self.server);
         let Server { cluster, replication, pause, slot_moves, .. } = &mut self.server;
         let cluster = cluster.as_deref_mut()?;
         let master = replication.master.as_ref();
@@ -99,6 +110,7 @@ impl Node {
             master_link_down_since: master.and_then(|master| master.down_since),
             is_paused: pause.until.is_some()
                 && is_settled
+                && !has_unsynced_replies
                 && !slot_moves.is_handing_over()
                 && !slot_moves.is_taking_over(),
         };
@@ -130,6 +142,11 @@ impl Node {
         }
         while let Some((link, bytes)) = self.nodes_conf.as_mut().and_then(NodesConf::release) {
             self.server.actions.push(Action::Send { link, bytes });
+        }
+        if let Some(cluster) = &mut self.server.cluster
+            && let Some(conf) = &self.nodes_conf
+        {
+            cluster.note_held_packets(conf.has_held_packets());
         }
         let is_master = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_master());
         debug_assert!(

@@ -315,6 +315,7 @@ impl Node {
         if self.server.is_over {
             return;
         }
+        self.update_disk_stall();
         self.run_cluster();
         self.run_sentinel();
         self.run_sync_replication();

@@ -37,6 +37,8 @@ const STAGGER_US: u64 = 30_000;
 /// How long the first election attempt waits for votes. Each further attempt waits twice as long, up to four node
 /// timeouts.
 const FIRST_VOTE_TIMEOUT_US: u64 = 1_000_000;
+/// The maximum random delay before a manual election is retried. It is short, because the master has paused writes.
+const MANUAL_RETRY_US_MAX: u64 = 100_000;
 /// The number of epochs that a replica skips when it replaces a master without its agreement. A master can increment
 /// its epoch once or twice without votes when it claims slots, and may crash or be partitioned before any node learns
 /// of that. If it returns, its epoch must still be lower than its successor's.
@@ -63,6 +65,8 @@ pub(super) struct Election {
     /// The number of attempts that failed to win a majority.
     attempts: u32,
     reason: Option<Reason>,
+    /// Whether the vote requests still wait for this node's own write of nodes.conf.
+    are_requests_held: bool,
     /// When this node was promoted by an early failover: an automatic one that followed its master's exit or shutdown,
     /// without waiting for the node timeout.
     pub(super) won_early_at: Option<MonoTime>,
@@ -90,9 +94,15 @@ impl Cluster {
         }
         let Some(reason) = reason else { return };
         let now = self.now.mono;
-        if let Phase::Asked { until, epoch, .. } = &self.election.phase {
-            if now < *until {
-                self.wake_at(*until);
+        let vote_timeout_us = self.vote_timeout_us();
+        if let Phase::Asked { until, epoch, .. } = &mut self.election.phase {
+            // The timeout runs from when the requests are sent. A new attempt would only wait for the disk again.
+            if self.election.are_requests_held {
+                *until = now.plus_us(vote_timeout_us);
+            }
+            let until = *until;
+            if now < until {
+                self.wake_at(until);
                 return;
             }
             log::notice(&format!("The election for epoch {epoch} timed out without a majority"));
@@ -103,7 +113,12 @@ impl Cluster {
             self.plan_election(reason);
         }
         if let Phase::Planned { since, jitter_us } = self.election.phase {
-            let start = if reason == Reason::Manual { now } else { self.election_start(master_key, since, jitter_us) };
+            let start = match reason {
+                Reason::Manual if self.election.attempts == 0 => now,
+                // Candidates of several shards that have split the votes of one epoch must not collide again.
+                Reason::Manual => since.plus_us(jitter_us),
+                _ => self.election_start(master_key, since, jitter_us),
+            };
             if now < start {
                 self.wake_at(start);
             } else if reason != Reason::Exited || self.is_exit_witnessed(since) {
@@ -137,7 +152,8 @@ impl Cluster {
     /// Starts the election delay. An automatic election also sends this replica's offset to its siblings, for ranking.
     fn plan_election(&mut self, reason: Reason) {
         let since = self.now.mono;
-        let jitter_us = self.rng.below(self.delay_us().max(1));
+        let jitter_us_max = if reason == Reason::Manual { MANUAL_RETRY_US_MAX } else { self.delay_us().max(1) };
+        let jitter_us = self.rng.below(jitter_us_max);
         self.election.phase = Phase::Planned { since, jitter_us };
         let why = match reason {
             Reason::Manual => return,
@@ -223,14 +239,35 @@ impl Cluster {
         self.current_epoch += if self.manual.is_agreed() { 1 } else { EPOCHS_AHEAD };
         let epoch = self.current_epoch;
         debug_assert!(self.last_vote_epoch < epoch, "a candidate has not voted in the epoch of its election");
-        let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_VOTE_TIMEOUT_US);
-        let patience_us = (FIRST_VOTE_TIMEOUT_US << self.election.attempts.min(10)).min(longest_us);
-        let until = self.now.mono.plus_us(patience_us);
+        let until = self.now.mono.plus_us(self.vote_timeout_us());
         self.election.phase = Phase::Asked { epoch, until, votes: BTreeSet::new() };
         self.wake_at(until);
         self.mark_changed(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
         self.broadcast_vote_request(master, reason);
+    }
+
+    /// How long the current attempt waits for votes.
+    fn vote_timeout_us(&self) -> u64 {
+        let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_VOTE_TIMEOUT_US);
+        (FIRST_VOTE_TIMEOUT_US << self.election.attempts.min(10)).min(longest_us)
+    }
+
+    /// Records whether any packet waits for nodes.conf. A candidate's vote requests are the last of its packets to wait.
+    pub(crate) fn note_held_packets(&mut self, has_held_packets: bool) {
+        self.election.are_requests_held = has_held_packets;
+    }
+
+    /// Is this a master with slots for which the other masters could elect a replica?
+    pub(crate) fn is_replaceable(&self) -> bool {
+        let has_majority_without_me = self.nodes.voter_count() > self.nodes.quorum();
+        if !self.nodes.myself().is_voter() || !has_majority_without_me {
+            return false;
+        }
+        // `PFAIL` does not disqualify a replica, because a master that sends no pings may come to suspect any node.
+        let unfit = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
+        let mut replicas = self.nodes.iter().filter(|(_, node)| node.is_replica() && node.master == Some(MYSELF));
+        replicas.any(|(key, node)| !node.flags.has(unfit) && !self.is_loading(key))
     }
 
     /// Sends the request to all nodes, once its epoch is saved. The header tells them which rules apply to the vote.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::disk::{Disk, DiskFile, FileLock, Unlinked};
 
+use super::file_calls::FileCall;
 use super::sys;
 
 /// The file system of this machine.
@@ -41,6 +42,7 @@ impl Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
+        let _call = FileCall::begin();
         // The file is removed while it is still locked. A process that locks it afterwards sees that it is gone, and
         // creates another.
         if self.is_still_at_path() {
@@ -49,24 +51,36 @@ impl Drop for Locked {
     }
 }
 
+impl Read for RealFile {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let _call = FileCall::begin();
+        self.0.read(into)
+    }
+}
+
 impl DiskFile for RealFile {
     fn append(&self, bytes: &[u8]) -> io::Result<usize> {
+        let _call = FileCall::begin();
         (&self.0).write(bytes).inspect_err(count_if_full)
     }
 
     fn sync(&self) -> io::Result<()> {
+        let _call = FileCall::begin();
         self.0.sync_data().inspect_err(count_if_full)
     }
 
     fn start_sync(&self) {
+        let _call = FileCall::begin();
         sys::start_sync(&self.0);
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
+        let _call = FileCall::begin();
         self.0.set_len(len)
     }
 
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        let _call = FileCall::begin();
         let mut bytes = vec![0; len];
         self.0.read_exact_at(&mut bytes, offset)?;
         Ok(bytes)
@@ -79,6 +93,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let _call = FileCall::begin();
         // In append mode, writes go to the end of the file even after it was truncated.
         let file = OpenOptions::new().create(true).read(true).append(true).open(path).inspect_err(count_if_full)?;
         file.set_len(0)?;
@@ -86,46 +101,56 @@ impl Disk for RealDisk {
     }
 
     fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let _call = FileCall::begin();
         Ok(Arc::new(RealFile(OpenOptions::new().create(true).append(true).open(path).inspect_err(count_if_full)?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
-        Ok(Box::new(File::open(path)?))
+        let _call = FileCall::begin();
+        Ok(Box::new(RealFile(File::open(path)?)))
     }
 
     fn open_at(&self, path: &Path, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        let _call = FileCall::begin();
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset))?;
-        Ok(Box::new(file))
+        Ok(Box::new(RealFile(file)))
     }
 
     fn sync(&self, path: &Path) -> io::Result<()> {
+        let _call = FileCall::begin();
         File::open(path)?.sync_data().inspect_err(count_if_full)
     }
 
     fn size(&self, path: &Path) -> io::Result<u64> {
+        let _call = FileCall::begin();
         Ok(fs::metadata(path)?.len())
     }
 
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
+        let _call = FileCall::begin();
         let file = OpenOptions::new().write(true).open(path)?;
         file.set_len(len)?;
         file.sync_all()
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _call = FileCall::begin();
         fs::rename(from, to).inspect_err(count_if_full)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _call = FileCall::begin();
         fs::hard_link(from, to).inspect_err(count_if_full)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        let _call = FileCall::begin();
         fs::remove_file(path)
     }
 
     fn unlink(&self, path: &Path) -> io::Result<Unlinked> {
+        let _call = FileCall::begin();
         // The path may name any kind of file. O_NONBLOCK avoids waiting for the other end of a pipe, and O_NOFOLLOW
         // avoids following a symbolic link. A file that cannot be opened is removed anyway.
         let held = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW).open(path);
@@ -134,6 +159,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<bool> {
+        let _call = FileCall::begin();
         match fs::create_dir(path).inspect_err(count_if_full) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 if path.is_dir() {
@@ -147,6 +173,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let _call = FileCall::begin();
         match File::open(path)?.sync_all().inspect_err(count_if_full) {
             // Some file systems cannot sync a directory and return one of these errors.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EBADF)) => Ok(()),
@@ -155,6 +182,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path, owner: &str) -> Result<Option<FileLock>, String> {
+        let _call = FileCall::begin();
         for _ in 0..LOCK_TRIES {
             let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
             // Another user's file may be read-only for this process, but it can still be locked.
@@ -180,10 +208,12 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        let _call = FileCall::begin();
         sys::free_bytes(dir)
     }
 
     fn is_in_memory(&self, dir: &Path) -> bool {
+        let _call = FileCall::begin();
         sys::is_in_memory(dir)
     }
 
@@ -192,6 +222,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        let _call = FileCall::begin();
         let mut names = Vec::new();
         for entry in fs::read_dir(dir)? {
             names.push(PathBuf::from(entry?.file_name()));

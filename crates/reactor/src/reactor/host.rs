@@ -26,6 +26,7 @@ use crate::storage::alloc;
 
 use super::cgroup::Cgroup;
 use super::disk::RealDisk;
+use super::file_calls::{self, FileCall};
 use super::jobs::{JOB_POLL_INTERVAL, Jobs};
 use super::net::listener::{self, Kind, Listener};
 use super::ping_responder::PingResponder;
@@ -222,10 +223,12 @@ impl RealHost {
 
 impl Host for RealHost {
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        let _call = FileCall::begin();
         fs::read(path)
     }
 
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let _call = FileCall::begin();
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         let temp = dir.join(format!("{name}.{}.tmp", std::process::id()));
@@ -367,6 +370,7 @@ impl Host for RealHost {
     }
 
     fn wait_for_jobs(&mut self) {
+        file_calls::note_wait_for_jobs();
         self.jobs.wait(JOB_POLL_INTERVAL);
     }
 

@@ -14,6 +14,7 @@ use crate::base::log::{self, Level};
 use crate::config::file::Role;
 use crate::config::{Config, LogFormat, LogLevel, LogTimestampFormat, SyslogFacility};
 
+use super::file_calls::FileCall;
 use super::sys;
 
 static MIN_LEVEL: AtomicU8 = AtomicU8::new(Level::Notice as u8);
@@ -93,6 +94,8 @@ pub(super) fn start(config: &Config, role: Role) {
         }
         let formats = *FORMAT.lock().unwrap_or_else(PoisonError::into_inner);
         let line = destination.line(formats, level, text).to_string();
+        // The wait for another thread's write counts as part of the call.
+        let _call = FileCall::begin();
         let _one_at_a_time = out.lock();
         // A failure to write the log cannot be reported anywhere.
         let _ = match &destination.path {

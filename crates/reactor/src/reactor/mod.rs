@@ -8,6 +8,7 @@ mod cgroup;
 mod crash;
 mod descriptors;
 pub mod disk;
+mod file_calls;
 mod freeing;
 pub mod host;
 mod huge_pages;

@@ -3,7 +3,8 @@
 //!
 //! It only sends the pongs that the cluster state machine last prepared, and makes no decisions; the loop processes all
 //! messages afterwards. A stopped or dead process sends no pongs. A blocked loop is covered for at most
-//! `cluster-busy-timeout`, and not at all during shutdown. Each turn costs the loop two atomic stores.
+//! `cluster-busy-timeout`, and not at all during shutdown. A master with an eligible replica is not covered while its
+//! disk hangs. Each turn costs the loop three atomic stores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +17,7 @@ use russet_core::internal::contain_panic;
 use crate::base::link::LinkId;
 use crate::base::log;
 
+use super::file_calls;
 use super::net::SharedLine;
 
 /// The ping responder checks the event loop this many times per node timeout. `CHECK_INTERVAL_MS` bounds the interval.
@@ -31,6 +33,10 @@ pub(super) struct PingResponder {
     has_acted: AtomicBool,
     /// Is the server shutting down?
     is_shutting_down: AtomicBool,
+    /// Is this node a master with an eligible replica?
+    is_replaceable: AtomicBool,
+    /// Had a hung background job silenced the node when the turn began?
+    is_silent: AtomicBool,
     settings: Mutex<Settings>,
 }
 
@@ -91,6 +97,26 @@ impl PingResponder {
         self.is_shutting_down.store(is_shutting_down, Ordering::Release);
     }
 
+    pub(super) fn set_replaceable(&self, is_replaceable: bool) {
+        self.is_replaceable.store(is_replaceable, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_silent(&self, is_silent: bool) {
+        self.is_silent.store(is_silent, Ordering::Relaxed);
+    }
+
+    /// Should a replica replace this master because of its disk?
+    fn has_failed_disk(&self) -> bool {
+        if !self.is_replaceable.load(Ordering::Relaxed) {
+            return false;
+        }
+        if self.is_silent.load(Ordering::Relaxed) {
+            // The job's call may have returned during this turn, and the master is then merely busy.
+            return file_calls::is_any_thread_stalled();
+        }
+        file_calls::is_event_loop_stalled()
+    }
+
     fn run(&self) {
         let mut turn = 0;
         let mut since = Instant::now();
@@ -124,6 +150,10 @@ impl PingResponder {
     }
 
     fn answer(&self) {
+        // Nothing is logged here, because the log may be on the same disk.
+        if self.has_failed_disk() {
+            return;
+        }
         let lines: Vec<SharedLine> = self.settings().lines.values().cloned().collect();
         // An operator has requested a manual failover, to which this master cannot agree while it is blocked. Stop
         // answering pings, so that the node timeout applies, as in Redis.

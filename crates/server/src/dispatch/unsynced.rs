@@ -102,6 +102,21 @@ pub(crate) fn drop_unacknowledged(server: &mut Server) {
     }
 }
 
+/// Closes the connections of clients whose replies wait for the fsync of an epoch up to `last_epoch`, after which this
+/// server was demoted.
+pub(crate) fn drop_superseded(server: &mut Server, last_epoch: CommitEpoch) {
+    let ended = server.propagation.ended_epoch();
+    let is_superseded = |epoch| epoch <= last_epoch && !server.persistence.aof.is_released(epoch, ended);
+    let doomed = doomed_clients(server, |client| client.holds.iter().any(|&(_, epoch)| is_superseded(epoch)));
+    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    let count = doomed.len();
+    if count > 0 {
+        log::warning(&format!(
+            "Closing {count} client connections without a reply: this master was replaced while they waited for its disk"
+        ));
+    }
+}
+
 /// Closes the connections of clients whose replies wait for the in-sync replicas. Their writes may or may not survive, and an
 /// error would make a client repeat them.
 pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {

@@ -7,6 +7,7 @@ use russet_data::internal::SizeHistograms;
 
 use super::Server;
 use super::access_feed::AccessFeed;
+use super::disk_stall::DiskStall;
 use super::metrics::process_sample::ProcessSample;
 use super::metrics::stats::Rate;
 use super::older_replicas::OlderReplicas;
@@ -25,8 +26,7 @@ pub struct ServerExt {
     pub(crate) settings: Settings,
     /// The input of the time budgets.
     pub overrun: Overrun,
-    /// Whether the AOF has been fsynced in advance for the next rewrite.
-    pub(crate) is_aof_synced_ahead: bool,
+    pub(crate) disk_stall: DiskStall,
     /// When a save point may next ask for the RDB file that another server has claimed.
     pub(crate) rdb_claim_at: MonoTime,
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.

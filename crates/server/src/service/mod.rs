@@ -10,6 +10,7 @@ pub mod cache_purge;
 pub mod cluster;
 pub mod commit;
 mod decoder;
+pub(crate) mod disk_stall;
 mod epoch;
 pub mod event;
 mod history;

@@ -41,12 +41,7 @@ fn begin_postponed_save(server: &mut Server) {
 
 /// Begins a scheduled AOF rewrite, once it can run.
 fn begin_scheduled_rewrite(server: &mut Server) {
-    if !rewrite::is_scheduled_due(server) {
-        return;
-    }
-    // If much of the AOF is unsynced, this requests an fsync, and the rewrite stays scheduled until that completes.
-    let is_synced = super::aof::sync_ahead_of_rewrite(server);
-    if is_synced {
+    if rewrite::is_scheduled_due(server) {
         // `begin` logs any failure.
         let _ = rewrite::begin(server);
     }

@@ -19,6 +19,7 @@ use russet_core::internal::contain_panic;
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
+use crate::persistence::call_count::CallCount;
 
 /// A manifest that replaces the current one.
 #[derive(Clone, Debug)]
@@ -37,7 +38,12 @@ impl NewManifest {
     /// # Errors
     /// Any disk error.
     pub fn persist(&self, disk: &dyn Disk) -> io::Result<()> {
+        self.persist_counted(disk, &CallCount::default())
+    }
+
+    fn persist_counted(&self, disk: &dyn Disk, calls: &CallCount) -> io::Result<()> {
         self.install_manifest(disk)?;
+        calls.advance();
         disk.sync_dir(parent(&self.path))
     }
 
@@ -116,6 +122,18 @@ pub enum Order {
     Trust,
 }
 
+/// An `Order`, or an operation on the `Successor` of a rewrite.
+enum Request {
+    Order(Order),
+    /// Start the writeback of a file, without waiting for it.
+    Writeback(Arc<dyn DiskFile>),
+    /// Fsync `successor`, and then finish the rewrite.
+    Switch {
+        successor: Arc<dyn DiskFile>,
+        commit: Box<Commit>,
+    },
+}
+
 /// The progress and the results that the job publishes to the node.
 #[derive(Default)]
 struct Shared {
@@ -123,6 +141,7 @@ struct Shared {
     is_gone: AtomicBool,
     /// The number of orders executed.
     done: AtomicU64,
+    calls: CallCount,
     /// The commit epoch and the propagation offset up to which all writes are durable.
     epoch: AtomicU64,
     offset: AtomicU64,
@@ -138,7 +157,7 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 /// The node's handle to the background job.
 pub struct Background {
-    orders: Sender<Order>,
+    orders: Sender<Request>,
     sent: u64,
     shared: Arc<Shared>,
     /// The number of the last order that fsyncs the open incremental file.
@@ -168,12 +187,31 @@ impl Background {
 
     /// Submits an order.
     pub fn send(&mut self, order: Order) {
-        self.sent += 1;
         if matches!(order, Order::Sync { .. }) {
-            self.sync_order = self.sent;
+            self.sync_order = self.sent + 1;
         }
+        self.submit(Request::Order(order));
+    }
+
+    /// Submits the start of a file's writeback.
+    pub(crate) fn start_writeback(&mut self, file: Arc<dyn DiskFile>) {
+        self.submit(Request::Writeback(file));
+    }
+
+    /// Submits the commit of a rewrite whose manifest lists `successor` in place of the open incremental file.
+    pub(crate) fn commit_with_successor(&mut self, commit: Box<Commit>, successor: Arc<dyn DiskFile>) {
+        self.submit(Request::Switch { successor, commit });
+    }
+
+    fn submit(&mut self, request: Request) {
+        self.sent += 1;
         // A send fails only if the job has exited, which `is_gone` reports.
-        let _ = self.orders.send(order);
+        let _ = self.orders.send(request);
+    }
+
+    /// The number of the file call in progress, if any.
+    pub(crate) fn current_call(&self) -> Option<u64> {
+        (self.waiting() > 0).then(|| self.shared.calls.current())
     }
 
     /// Submits the manifest that lists a new incremental file.
@@ -255,6 +293,10 @@ impl Background {
 /// Any disk error.
 pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.sync_dir(dir)?;
+    sync_parent(disk, dir)
+}
+
+fn sync_parent(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match disk.sync_dir(parent(dir)) {
         // The server may have no access to the parent of the AOF directory, so ignore this failure.
         Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
@@ -265,7 +307,7 @@ pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 }
 
 /// Creates the hard links and the manifest of a backup, and makes their directory entries durable.
-fn pin(disk: &dyn Disk, pin: &Pin) -> Result<(), PinFailure> {
+fn pin(disk: &dyn Disk, pin: &Pin, calls: &CallCount) -> Result<(), PinFailure> {
     for (from, to) in &pin.links {
         if let Err(error) = disk.link(from, to) {
             let why = reason(&error);
@@ -278,14 +320,16 @@ fn pin(disk: &dyn Disk, pin: &Pin) -> Result<(), PinFailure> {
         }
     }
     if let Some(manifest) = &pin.manifest {
-        manifest.persist(disk).map_err(|_| PinFailure::Manifest)?;
+        manifest.persist_counted(disk, calls).map_err(|_| PinFailure::Manifest)?;
+        calls.advance();
     }
     disk.sync_dir(&pin.dir).map_err(|_| PinFailure::Manifest)?;
+    calls.advance();
     disk.sync_dir(parent(&pin.dir)).map_err(|_| PinFailure::Manifest)
 }
 
 struct BackgroundJob {
-    orders: Receiver<Order>,
+    orders: Receiver<Request>,
     disk: Arc<dyn Disk>,
     /// Sends unlinked files to the freeing job.
     removed: Sender<Unlinked>,
@@ -320,16 +364,17 @@ impl BackgroundJob {
                 Err(error) => self.fail("Fail to fsync the AOF file", &error),
             },
             Order::Persist(manifest) => {
-                if let Err(error) = manifest.persist(&*self.disk) {
+                if let Err(error) = manifest.persist_counted(&*self.disk, &self.shared.calls) {
                     self.fail("Fail to persist the AOF manifest file", &error);
                 }
             }
-            Order::Commit(commit) => {
-                let result = self.commit(&commit).map_err(|error| reason(&error));
-                *locked(&self.shared.commit) = Some(result);
-            }
+            Order::Commit(commit) => self.commit_and_publish(&commit, None),
             Order::Pin(order) => {
-                let result = if self.has_disk_failed { Err(PinFailure::Distrust) } else { pin(&*self.disk, &order) };
+                let result = if self.has_disk_failed {
+                    Err(PinFailure::Distrust)
+                } else {
+                    pin(&*self.disk, &order, &self.shared.calls)
+                };
                 *locked(&self.shared.pin) = Some((order.number, result));
             }
             Order::Remove(paths) => self.remove(&paths),
@@ -358,10 +403,15 @@ impl BackgroundJob {
         let _ = self.removed.send(content);
     }
 
+    fn commit_and_publish(&mut self, commit: &Commit, successor: Option<&dyn DiskFile>) {
+        let result = self.commit(commit, successor).map_err(|error| reason(&error));
+        *locked(&self.shared.commit) = Some(result);
+    }
+
     /// Installs the files of a rewrite. The obsolete files are removed only after the new manifest is durable.
-    fn commit(&mut self, commit: &Commit) -> io::Result<()> {
+    fn commit(&mut self, commit: &Commit, successor: Option<&dyn DiskFile>) -> io::Result<()> {
         let dir = parent(&commit.manifest.path);
-        if let Err(error) = install_files(&*self.disk, commit) {
+        if let Err(error) = install_files(&*self.disk, commit, successor, &self.shared.calls) {
             // No manifest lists these files, so remove them: they would remain as an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
@@ -377,15 +427,20 @@ impl BackgroundJob {
         if let Err(error) = self.disk.sync_dir(dir) {
             // A crash may now leave either manifest, so the files of both must stay.
             self.unconfirmed.extend(installed);
+            if successor.is_some() {
+                // The two manifests end with different files, so neither file alone can make a write durable.
+                self.fail("Fail to fsync the directory of the AOF files", &error);
+            }
             return Err(error);
         }
+        self.shared.calls.advance();
         self.remove(&self.unconfirmed);
         self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
             self.remove(&commit.removals);
             // The new files are in effect even if writing this manifest fails, because the next start detects that the
             // obsolete files are gone.
-            if let Err(error) = cleaned.persist(&*self.disk) {
+            if let Err(error) = cleaned.persist_counted(&*self.disk, &self.shared.calls) {
                 crate::base::log::warning(&format!(
                     "Cannot remove obsolete files from the AOF manifest: {}",
                     reason(&error)
@@ -398,12 +453,28 @@ impl BackgroundJob {
 
 /// Gives the files of a rewrite their final names, makes those names durable, and then installs the manifest that lists
 /// them. After an error, the old manifest is still in effect.
-fn install_files(disk: &dyn Disk, commit: &Commit) -> io::Result<()> {
+fn install_files(
+    disk: &dyn Disk,
+    commit: &Commit,
+    successor: Option<&dyn DiskFile>,
+    calls: &CallCount,
+) -> io::Result<()> {
+    // Every write that an earlier order has made durable in the old files must be durable in the new ones too.
+    if let Some(successor) = successor {
+        successor.sync()?;
+        calls.advance();
+    }
     for (from, to) in &commit.renames {
         disk.rename(from, to)?;
     }
-    sync_names(disk, parent(&commit.manifest.path))?;
-    commit.manifest.install_manifest(disk)
+    let dir = parent(&commit.manifest.path);
+    disk.sync_dir(dir)?;
+    calls.advance();
+    sync_parent(disk, dir)?;
+    calls.advance();
+    commit.manifest.install_manifest(disk)?;
+    calls.advance();
+    Ok(())
 }
 
 impl Job for BackgroundJob {
@@ -414,8 +485,13 @@ impl Job for BackgroundJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.orders, wait) {
-                Received::Item(order) => {
-                    self.execute(order);
+                Received::Item(request) => {
+                    match request {
+                        Request::Order(order) => self.execute(order),
+                        Request::Writeback(file) => file.start_sync(),
+                        Request::Switch { successor, commit } => self.commit_and_publish(&commit, Some(&*successor)),
+                    }
+                    self.shared.calls.advance();
                     self.shared.done.fetch_add(1, Ordering::AcqRel);
                     (self.wake)();
                 }

@@ -14,6 +14,7 @@ pub mod manifest;
 pub mod position;
 pub mod reader;
 pub mod rewrite;
+pub(crate) mod successor;
 pub mod writer;
 
 use crate::base::commit::{CommitEpoch, PropagationOffset};

@@ -14,6 +14,7 @@ use crate::persistence::pinned;
 
 use super::checksum::Checksum;
 use super::position::{Position, UNKNOWN_LINE};
+use super::successor::{Successor, append_counted};
 
 /// The largest buffer capacity that is kept between turns.
 const PENDING_KEPT: usize = 1 << 20;
@@ -23,8 +24,6 @@ pub struct Writer {
     file: Arc<dyn DiskFile>,
     /// Bytes written to the file.
     len: u64,
-    /// The value of `len` when the last fsync was requested.
-    synced_len: u64,
     /// The write buffer.
     pending: Vec<u8>,
     /// The time in the last `#TS` annotation, in Unix seconds.
@@ -38,6 +37,8 @@ pub struct Writer {
     checksum: Checksum,
     /// Has this writer added a `#PINNED` annotation?
     has_noted_pinned: bool,
+    /// The file that receives a copy of all writes during a rewrite.
+    successor: Option<Box<Successor>>,
 }
 
 impl Writer {
@@ -51,13 +52,13 @@ impl Writer {
         Writer {
             file,
             len,
-            synced_len: len,
             pending: Vec::new(),
             timestamp: 0,
             position: None,
             has_unknown_position: false,
             checksum,
             has_noted_pinned: false,
+            successor: None,
         }
     }
 
@@ -87,15 +88,41 @@ impl Writer {
         self.len
     }
 
-    /// Bytes written since `note_sync`.
-    pub(crate) fn unsynced_bytes(&self) -> u64 {
-        debug_assert!(self.synced_len <= self.len, "the written length never decreases");
-        self.len - self.synced_len
+    /// Copies all further writes to `successor`. The buffer must be empty.
+    pub(crate) fn attach_successor(&mut self, successor: Successor) {
+        debug_assert!(self.pending.is_empty(), "earlier commands belong to the new base");
+        self.successor = Some(Box::new(successor));
+        // The successor will be loaded without this file, so all annotations are repeated.
+        self.timestamp = 0;
+        self.has_noted_pinned = false;
+        if self.position.is_some() {
+            self.position = None;
+            self.has_unknown_position = true;
+        }
     }
 
-    /// Records that an fsync was requested for all bytes written so far.
-    pub(crate) fn note_sync(&mut self) {
-        self.synced_len = self.len;
+    pub(crate) fn successor(&self) -> Option<&Successor> {
+        self.successor.as_deref()
+    }
+
+    /// Stops copying writes.
+    pub(crate) fn detach_successor(&mut self) -> Option<Box<Successor>> {
+        self.successor.take()
+    }
+
+    /// Continues in the successor alone, if there is one, and returns the former file. `rebase` must follow.
+    pub(crate) fn switch_to_successor(&mut self) -> Option<Arc<dyn DiskFile>> {
+        let successor = self.successor.take()?;
+        self.pending.drain(..successor.copied);
+        self.len = successor.len;
+        self.checksum = successor.checksum;
+        self.checksum.update(&self.pending);
+        Some(std::mem::replace(&mut self.file, successor.file))
+    }
+
+    /// Returns the successor's file if its writeback should be started now.
+    pub(crate) fn poll_writeback(&mut self) -> Option<Arc<dyn DiskFile>> {
+        self.successor.as_mut()?.poll_writeback()
     }
 
     /// Has nothing been written?
@@ -116,6 +143,9 @@ impl Writer {
     /// Discards the buffered bytes.
     /// They may have included annotations, so the position and the pinned databases must be annotated again.
     pub fn forget_pending(&mut self) {
+        if let Some(successor) = &mut self.successor {
+            successor.copied = 0;
+        }
         self.pending = Vec::new();
         self.has_noted_pinned = false;
         self.position = None;
@@ -237,23 +267,16 @@ impl Writer {
     /// # Errors
     /// Any I/O error.
     pub fn write(&mut self) -> io::Result<()> {
-        let mut written = 0;
-        let result = loop {
-            if written == self.pending.len() {
-                break Ok(());
-            }
-            match self.file.append(&self.pending[written..]) {
-                Ok(0) => break Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => written += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => break Err(error),
-            }
-        };
+        // The successor is written first, so that it never lacks a byte of the file that it replaces.
+        if let Some(successor) = &mut self.successor {
+            successor.copy(&self.pending)?;
+        }
+        let (written, result) = append_counted(&*self.file, &self.pending);
         if let Err(error) = result {
             self.undo(written);
             return Err(error);
         }
-        self.len += written as u64;
+        self.note_written(written);
         if self.pending.capacity() > PENDING_KEPT {
             self.pending = Vec::new();
         }
@@ -277,7 +300,15 @@ impl Writer {
             ));
             // Truncation failed, so the partial write stays in the file, and the retry continues after it.
             self.pending.drain(..written);
-            self.len += written as u64;
+            self.note_written(written);
+        }
+    }
+
+    /// Records that `count` bytes have moved from the start of the buffer to the file.
+    fn note_written(&mut self, count: usize) {
+        self.len += count as u64;
+        if let Some(successor) = &mut self.successor {
+            successor.copied -= count;
         }
     }
 }

@@ -4,6 +4,8 @@ mod client;
 mod filter;
 mod tracking;
 
+use russet_server::internal::disk_stall;
+
 use crate::acl::{Context, DEFAULT_USER};
 use crate::base::shown::shown;
 use crate::prelude::*;
@@ -227,6 +229,10 @@ const PING: Command = Command {
 fn ping(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.len() > 2 {
         return Err(CommandError::Arity("ping".into()));
+    }
+    // Sentinels detect a hung disk by this reply, which then waits for the same writes as the other held replies.
+    if disk_stall::is_silent(cx.server) && cx.server.cluster.is_none() {
+        cx.server.keyspace.unsynced.see_all();
     }
     let message = cx.argv.get(1).copied();
     // A script never counts as a subscriber, even if its client is one.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Token};
+use russet_server::internal::disk_stall;
 use socket2::{Domain, Protocol, Type};
 
 use crate::base::disk::reason;
@@ -317,10 +318,12 @@ impl MainLoop {
     pub(super) fn sync_ping_responder(&mut self) {
         let Some(cluster) = self.node.server.cluster.as_deref_mut() else { return };
         let answers = cluster.take_answers();
+        self.ping_responder.set_silent(disk_stall::is_silent(&self.node.server));
         if !answers.is_empty() {
             let config = &self.node.server.config;
             let ms = |ms: i64| u64::try_from(ms).unwrap_or(0);
             self.ping_responder.set_timeouts(ms(config.cluster_node_timeout), ms(config.cluster_busy_timeout));
+            self.ping_responder.set_replaceable(disk_stall::has_eligible_replica(&self.node.server));
         }
         for (id, answer) in answers {
             if let Some(place) = self.links.by_id.get(&id)

@@ -183,6 +183,7 @@ impl MainLoop {
     /// Runs turns until the server shuts down, and returns the exit code of the process. Notifies the supervisor when
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
+        super::file_calls::register_event_loop();
         let mut events = Events::with_capacity(1024);
         let mut is_ready = false;
         let mut decay_at = MonoTime(0);

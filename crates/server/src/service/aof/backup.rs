@@ -101,11 +101,6 @@ pub(crate) fn begin_pending(server: &mut Server) {
     if is_busy {
         return;
     }
-    // The backup stays pending during this fsync, because `rewrite::request` would only schedule its rewrite.
-    let is_synced = aof::sync_ahead_of_rewrite(server);
-    if !is_synced {
-        return;
-    }
     let aof = &server.persistence.aof;
     let turns_on = aof.state == AofState::Off;
     // The AOF's files are removed after the backup only if none existed before it.
@@ -317,10 +312,6 @@ pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>
     if server.persistence.backup.state == BackupState::Sealing {
         // The client of BACKUP SEAL waits for the pin request, which `pin_orders` identifies.
         refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {reply}"));
-    }
-    if server.persistence.backup.state == BackupState::Pending && !server.persistence.aof.rewrite_scheduled {
-        // No rewrite follows the fsync that the backup may have requested, so a later rewrite needs its own.
-        server.ext_mut().is_aof_synced_ahead = false;
     }
     let backup = &mut server.persistence.backup;
     backup.state = BackupState::Failed;

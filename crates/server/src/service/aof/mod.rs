@@ -36,7 +36,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::commit::PropagationOffset;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, reason};
 use crate::base::host::Host;
 use crate::base::log;
@@ -83,8 +83,6 @@ const SYNC_BACKOFF_US_MAX: u64 = 128_000;
 /// The longest time that a write to the AOF is postponed while an fsync is running, because the write could block
 /// behind the fsync.
 const POSTPONE_US: u64 = 2 * SECOND_US;
-/// A rewrite is delayed for an fsync if more bytes than this are unsynced.
-const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The file names, from the configuration.
 pub fn names(config: &Config) -> Names {
@@ -298,8 +296,10 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     // job's other work postpones nothing, because buffered commands are lost if the process is killed.
     let is_syncing = aof.background.as_ref().is_some_and(|background| background.is_syncing());
     let Some(writer) = &mut aof.writer else { return };
+    // The end of a rewrite can empty the buffer of a failed write. The retry must still run, to clear the error.
+    let has_failed_write = matches!(aof.trust, Trust::WriteFailed(_));
     // Even with nothing to write, earlier writes may be due for an fsync.
-    if writer.pending() == 0 {
+    if writer.pending() == 0 && !has_failed_write {
         sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         return;
     }
@@ -414,7 +414,17 @@ fn request_sync(cx: &mut PersistenceContext<'_>) {
     let now = cx.now.mono;
     let aof = &mut cx.persistence.aof;
     let Some(writer) = &mut aof.writer else { return };
-    writer.note_sync();
+    let Some(background) = &mut aof.background else { return };
+    if aof.committing.is_some()
+        && let Some(successor) = writer.successor()
+    {
+        // These requests follow a commit whose result is not known yet, so both files need the fsync. Only the second
+        // request reports the writes as durable.
+        let file = successor.file.clone();
+        background.send(Order::Sync { file, epoch: CommitEpoch::NONE, offset: PropagationOffset::ZERO });
+    } else if let Some(file) = writer.poll_writeback() {
+        background.start_writeback(file);
+    }
     let order =
         Order::Sync { file: writer.file().clone(), epoch: cx.propagation.ended_epoch(), offset: aof.written_offset };
     aof.unsynced = false;
@@ -437,8 +447,9 @@ pub fn settle(server: &mut Server) {
     let is_idle = background.waiting() == 0;
     let orders_done = background.done();
     let (synced_epoch, synced_offset) = background.synced();
-    let failure = background.take_failure();
+    // Likewise, a commit that leaves the files unreliable is never seen without that failure.
     let commit = background.take_commit();
+    let failure = background.take_failure();
     let pin = background.take_pin();
     if let Some(why) = failure {
         // `mark_untrusted` ignores an AOF that is off, but replies may still wait for its final fsync.
@@ -582,10 +593,6 @@ fn rewrite_if_grown(server: &mut Server) {
         return;
     }
     let Some(growth) = rewrite::excess_growth(&server.persistence.aof, &server.config) else { return };
-    let is_synced = sync_ahead_of_rewrite(server);
-    if !is_synced {
-        return;
-    }
     let may_begin = rewrite::poll_automatic(&mut server.persistence.aof, growth, server.now);
     if !may_begin {
         return;
@@ -596,22 +603,6 @@ fn rewrite_if_grown(server: &mut Server) {
         // Clients cannot foresee this rewrite, so their saves wait for it instead of failing.
         rewrite.is_automatic = true;
     }
-}
-
-/// Requests one fsync ahead of a rewrite if much of the file is unsynced, as under `appendfsync no`. Writers wait for
-/// the rewrite's first fsync, which could otherwise take seconds. Returns whether the rewrite may begin, which is false
-/// until the requested fsync has completed.
-pub(super) fn sync_ahead_of_rewrite(server: &mut Server) -> bool {
-    let aof = &server.persistence.aof;
-    let is_behind = aof.writer.as_ref().is_some_and(|writer| writer.unsynced_bytes() > UNSYNCED_BYTES_MAX);
-    // `is_aof_synced_ahead` means that this fsync has been requested. It is requested only once, because steady writes
-    // could otherwise delay the rewrite forever.
-    if is_behind && !server.ext().is_aof_synced_ahead {
-        server.ext_mut().is_aof_synced_ahead = true;
-        write_and_sync(server);
-    }
-    let is_in_flight = server.ext().is_aof_synced_ahead && server.persistence.aof.syncing_since.is_some();
-    !is_in_flight
 }
 
 /// Ends the epoch, and writes all buffered commands. If the AOF is healthy, it also records the replication position

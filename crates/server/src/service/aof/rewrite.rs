@@ -1,9 +1,11 @@
 //! AOF rewrite. A snapshot becomes the new base, later commands are written to a new incremental file, and a manifest
-//! of the two replaces the old one. Until then the old files plus the new incremental file are valid, so a crash at any
-//! point leaves a complete set.
+//! of the two replaces the old one. Both files have temporary names until then.
 //!
-//! If there is no old set (the file was just turned on), or none that can be trusted, the new incremental file has a
-//! temporary name and is valid only together with the new base.
+//! Meanwhile, the commands are still appended to the old incremental file, and the new one (the *successor*) receives a
+//! copy. The old set therefore stays complete without a change of its manifest, and no reply waits for the rewrite.
+//!
+//! If there is no old set (the AOF was just enabled), or none that can be trusted, only the new incremental file is
+//! written. The code calls that file *temporary* (`incremental_is_temp`).
 //!
 //! | state | field of `Aof` | next state |
 //! |---|---|---|
@@ -21,12 +23,14 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
+use russet_data::internal::Successor;
+
 use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::base::log;
 use crate::base::time::Now;
-use crate::config::Config;
+use crate::config::{AppendFsync, Config};
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
@@ -100,9 +104,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     // Switching files within a transaction would split it.
     let is_in_transaction = server.propagation.is_within_unit();
     let must_wait = !is_free || backup_needs_files || is_in_transaction;
-    // If much of the AOF is unsynced, this requests an fsync, and returns false until that has completed.
-    let may_begin = if must_wait { false } else { aof::sync_ahead_of_rewrite(server) };
-    if !may_begin {
+    if must_wait {
         server.persistence.aof.rewrite_scheduled = true;
         return Err(RewriteRefusal::Scheduled);
     }
@@ -112,8 +114,6 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
 /// Begins a rewrite, and logs any failure. No snapshot may be running.
 pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     server.persistence.aof.rewrite_scheduled = false;
-    // This attempt uses up the fsync of `aof::sync_ahead_of_rewrite`, so the next rewrite needs its own.
-    server.ext_mut().is_aof_synced_ahead = false;
     let result = try_begin(server);
     if let Err(why) = &result {
         log::warning(&format!("Can't rewrite append only file in background: {why}"));
@@ -139,11 +139,14 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
         return Err("the append only file cannot be written".to_owned());
     }
     let incremental_is_temp = lacks_valid_files(aof);
-    if aof.state != AofState::Off {
+    if incremental_is_temp {
         open_incremental(server, incremental_is_temp).map_err(|error| reason(&error))?;
+    } else if aof.state == AofState::On {
+        open_successor(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
     }
     if let Err(why) = start_base(server, incremental_is_temp) {
         server.persistence.aof.rewrite = None;
+        drop_successor(&mut server.persistence.aof);
         if incremental_is_temp {
             drop_temp_incremental(&mut server.persistence.aof, &*server.host);
         }
@@ -201,8 +204,37 @@ fn start_base(server: &mut Server, incremental_is_temp: bool) -> Result<(), Stri
     snapshot::start(&mut PersistenceContext::of(server), sink, Purpose::AofRewrite, Waiting::No, &size, dirty)
 }
 
-/// Creates a new incremental file, which receives all subsequent commands. Unless it is temporary, their replies are
-/// held until the manifest lists it.
+/// Creates the incremental file that will follow the new base, and has all subsequent commands copied to it.
+fn open_successor(cx: &mut PersistenceContext<'_>) -> std::io::Result<()> {
+    let disk = cx.host.disk();
+    // The file is named like a temporary base, so that every release removes it after a crash.
+    cx.persistence.saves_begun += 1;
+    let aof = &mut cx.persistence.aof;
+    let Some(writer) = &mut aof.writer else { return Ok(()) };
+    let name = aof.names.temp_base(cx.identity.process_id, cx.persistence.saves_begun);
+    log::notice(&format!("Creating AOF incr file {} on background rewrite", text(&name)));
+    let temp_path = disk.absolute(&aof.names.path(&name));
+    let file = disk.create(&temp_path)?;
+    writer.attach_successor(Successor::new(file, temp_path));
+    // The first command in the new file must be preceded by a SELECT.
+    cx.propagation.forget_selected();
+    // As in Redis, the writes before a rewrite are fsynced under every policy.
+    let lacks_regular_fsync = cx.config.appendfsync == AppendFsync::No || cx.config.no_appendfsync_on_rewrite;
+    if lacks_regular_fsync {
+        aof::request_sync(cx);
+    }
+    Ok(())
+}
+
+/// Removes the successor, if any, of a rewrite that has failed or was aborted.
+fn drop_successor(aof: &mut Aof) {
+    let Some(successor) = aof.writer.as_mut().and_then(|writer| writer.detach_successor()) else { return };
+    aof.send(Order::Remove(vec![successor.temp_path]));
+    aof.send(Order::Free(Box::new(successor.file)));
+}
+
+/// Creates a new incremental file, which receives all subsequent commands. If it is not temporary, as for BACKUP
+/// SEAL, their replies are held until the manifest lists it.
 pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::Result<()> {
     let disk = server.host.disk();
     let offset = server.propagation.offset();
@@ -282,12 +314,19 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
     log::notice(&format!("The new AOF base file is {}", text(&base)));
     // An AOF that was enabled during this rewrite has no incremental file yet.
     let is_on = aof.writer.is_some();
-    if rewrite.incremental_is_temp && is_on {
+    let successor = aof.writer.as_ref().and_then(|writer| writer.successor());
+    let successor_file = successor.map(|successor| successor.file.clone());
+    if is_on {
+        debug_assert_eq!(successor.is_none(), rewrite.incremental_is_temp, "a rewrite has one new incremental file");
+        let temp_path = match successor {
+            Some(successor) => successor.temp_path.clone(),
+            None => absolute(&aof.names.temp_incremental()),
+        };
         let name = manifest.new_incremental(&aof.names, rewrite.offset.0);
         log::notice(&format!("The new AOF incr file is {}", text(&name)));
-        renames.push((absolute(&aof.names.temp_incremental()), absolute(&name)));
+        renames.push((temp_path, absolute(&name)));
     }
-    // The new base contains the writes of all incremental files except the open one.
+    // The new base contains the writes of all incremental files except the new one.
     let kept_count = if is_on { 1 } else { 0 };
     manifest.retire_incrementals(kept_count);
     // The *history* lists the obsolete files, which now include the old base and the retired incremental files.
@@ -303,7 +342,12 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
         Some(aof.new_manifest(&manifest, |path| disk.absolute(path)))
     };
     aof.committing = Some(Committing { rewrite, manifest, base_bytes, is_unwanted: false });
-    aof.send(Order::Commit(Box::new(Commit { renames, manifest: new_manifest, removals, cleaned })));
+    let commit = Box::new(Commit { renames, manifest: new_manifest, removals, cleaned });
+    let Some(background) = &mut aof.background else { return };
+    match successor_file {
+        Some(file) => background.commit_with_successor(commit, file),
+        None => background.send(Order::Commit(commit)),
+    }
 }
 
 /// Handles the result of `commit`: the new files were installed, or installing them failed.
@@ -330,6 +374,12 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     aof.last_rewrite_ok = true;
     aof.rewrites += 1;
     aof.limit.consecutive_failures = 0;
+    if let Some(writer) = &mut aof.writer
+        && let Some(obsolete) = writer.switch_to_successor()
+    {
+        // Closing the last handle of a removed file frees its blocks, which can be slow.
+        aof.send(Order::Free(Box::new(obsolete)));
+    }
     // The AOF may have been disabled and re-enabled meanwhile. Enabling it starts another rewrite.
     if aof.state != AofState::Off
         && let Some(writer) = &mut aof.writer
@@ -383,6 +433,7 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
 
 /// Cleans up after a rewrite that had begun, and fails the backup that depends on it, if any.
 pub(crate) fn failed(server: &mut Server, Failure { incremental_is_temp, why }: Failure) {
+    drop_successor(&mut server.persistence.aof);
     if incremental_is_temp {
         drop_temp_incremental(&mut server.persistence.aof, &*server.host);
     }
@@ -417,6 +468,7 @@ pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
     // Dropping the snapshot signals its writer job to stop.
     cx.persistence.running = None;
     cx.keyspace.discard_snapshot();
+    drop_successor(&mut cx.persistence.aof);
     if rewrite.incremental_is_temp {
         drop_temp_incremental(&mut cx.persistence.aof, cx.host);
     }
@@ -480,7 +532,7 @@ pub(crate) fn remove_leftovers(persistence: &mut Persistence, host: &dyn Host) {
     let found = found.into_iter().filter(|name| aof.names.is_temp_base(name.as_os_str().as_bytes()));
     let paths: Vec<PathBuf> = found.map(|name| disk.absolute(&aof.names.dir().join(name))).collect();
     if !paths.is_empty() {
-        log::notice(&format!("Removing {} unfinished AOF base files in the background", paths.len()));
+        log::notice(&format!("Removing {} unfinished AOF files in the background", paths.len()));
         aof.send(Order::Remove(paths));
     }
 }

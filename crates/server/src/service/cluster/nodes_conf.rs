@@ -1,5 +1,6 @@
 //! Writes nodes.conf in a background job. Cluster bus packets that depend on a durable version of the file are held
 //! here until it is written: votes, vote requests, and any packet that announces a new claim on slots.
+//! All packets are held while the node is silent (`disk_stall`).
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -25,6 +26,7 @@ pub struct NodesConf {
     /// The version of the file that holds the latest change of a slot's migrating or importing state. Synchronous
     /// replication waits for it.
     pub open_slots: u64,
+    is_silent: bool,
     _lock: Option<FileLock>,
 }
 
@@ -53,6 +55,7 @@ impl NodesConf {
             claim: 0,
             pauses_writes: false,
             open_slots: 0,
+            is_silent: false,
             _lock: lock,
         })
     }
@@ -66,13 +69,22 @@ impl NodesConf {
         self.file.is_written(self.claim) == Some(true)
     }
 
+    /// Starts or stops holding all packets.
+    pub(crate) fn set_silent(&mut self, is_silent: bool) {
+        self.is_silent = is_silent;
+    }
+
+    pub(crate) fn has_held_packets(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// Holds a packet until the version of nodes.conf with the newest slot claim is on disk. If `after_save` is set,
     /// the packet waits for the most recently requested version instead. Returns the packet if it can be sent now.
     pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
         let written = self.file.written();
         let needed = if after_save { self.file.ordered() } else { self.claim };
         // A packet must not overtake held packets that are about to be released.
-        if written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
+        if !self.is_silent && written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
             return Some(bytes);
         }
         if self.held_bytes < HELD_BYTES_MAX {
@@ -85,6 +97,9 @@ impl NodesConf {
 
     /// The next packet whose version of the file is on disk.
     pub fn release(&mut self) -> Option<(LinkId, Vec<u8>)> {
+        if self.is_silent {
+            return None;
+        }
         let written = self.file.written();
         let (_, link, bytes) = self.held.pop_front_if(|(texts, ..)| *texts <= written)?;
         self.held_bytes -= bytes.len();

@@ -40,7 +40,7 @@ pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
 
 /// Whether this node may acknowledge a write now. The state file must still be correct after a restart, and nodes.conf
 /// must contain the latest migrating and importing states of the slots.
-pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
+pub(crate) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
     let Some(sync) = sync else { return false };
     // Any of the listed versions may be found after a crash, so each must match what this node does now.
     let expected = if fsyncs(aof, config) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };

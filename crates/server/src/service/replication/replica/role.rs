@@ -11,7 +11,7 @@ use crate::server::client::wake::unblock_client;
 use crate::service::replication::{ReplicationContext, full_sync, master};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::sync_replication::SyncContext;
-use crate::service::{aof, history, sync_replication};
+use crate::service::{aof, disk_stall, history, sync_replication};
 
 use super::handshake::needs_repair;
 use super::link::{close_links, disconnect, forget_client};
@@ -25,6 +25,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     aof::write_now(server);
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a change of master");
     if server.replication.master.is_none() {
+        disk_stall::handle_demotion(server);
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }

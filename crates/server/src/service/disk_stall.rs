@@ -1,0 +1,133 @@
+//! Lets a master be replaced when its disk hangs. Redis makes its file calls on the event loop, and so stops answering
+//! pings. Russet's event loop keeps running, so a master with an eligible replica goes *silent* deliberately, while one
+//! file call of a background job has held replies for over a second (a *stall*).
+//!
+//! A silent cluster node delays all its bus packets, because peers take any packet as a sign of life. Any other master
+//! holds its replies to PING, for the sentinels. Replication continues, so that the successor has the latest writes.
+//!
+//! Deliberately absent: file calls that block the event loop (`reactor::file_calls`). Called by `node`.
+
+use crate::base::log;
+use crate::dispatch::unsynced;
+use crate::persistence::state_file::StateFile;
+use crate::prelude::*;
+use crate::replication::failover::Failover;
+use crate::server::Server;
+use crate::server::disk_stall::{DiskWait, FileCall};
+
+use super::sync_replication::proof;
+
+/// A file call is a stall once it has held replies for longer than this.
+pub const STALL_US: u64 = 1_000_000;
+
+/// Decides whether this server is silent. Called once per turn.
+pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
+    if server.held.is_empty() && server.ext().disk_stall.wait.is_none() {
+        return;
+    }
+    let wait = current_wait(server, nodes_conf);
+    let is_stalled = wait.is_some_and(|wait| server.now.mono.since(wait.since) > STALL_US);
+    let is_silent = is_stalled && has_eligible_replica(server);
+    let epoch = server.propagation.ended_epoch();
+    let state = &mut server.ext_mut().disk_stall;
+    if is_silent && !state.is_silent {
+        log::warning(
+            "A file operation has held replies for over a second; not answering pings until it completes, so that a \
+             replica can be promoted. Check the disk.",
+        );
+    }
+    state.wait = wait;
+    state.is_silent = is_silent;
+    if is_stalled {
+        state.stalled_epoch = epoch;
+        discard_stalled_replies(server);
+    }
+}
+
+/// Does this master withhold its answers to pings?
+#[inline]
+pub fn is_silent(server: &Server) -> bool {
+    server.ext().disk_stall.is_silent
+}
+
+/// Does a reply wait for an fsync of the AOF?
+pub fn has_unsynced_replies(server: &Server) -> bool {
+    !server.held.is_empty() && has_unreleased_epoch(server)
+}
+
+/// Is this a master that a replica could replace? Outside a cluster, a master knows neither its replicas' priorities nor
+/// whether sentinels monitor it, so any online replica counts.
+pub fn has_eligible_replica(server: &Server) -> bool {
+    match &server.cluster {
+        Some(cluster) => cluster.is_replaceable(),
+        None => !server.is_replica() && server.replication.replicas.iter().any(|(_, replica)| replica.is_online()),
+    }
+}
+
+/// Called when a master becomes a replica, after its last epoch has ended.
+pub(super) fn handle_demotion(server: &mut Server) {
+    // The target of FAILOVER has all writes, unless the operator has accepted their loss with FORCE.
+    let is_coordinated = !matches!(server.replication.failover, Failover::None);
+    if !is_coordinated {
+        server.ext_mut().disk_stall.demoted_after = Some(server.propagation.ended_epoch());
+        discard_stalled_replies(server);
+    }
+}
+
+/// Closes the clients whose replies date from before a demotion, if a stall has held them. The successor may lack their
+/// writes, so a late fsync must not acknowledge them.
+fn discard_stalled_replies(server: &mut Server) {
+    let released = server.persistence.aof.released;
+    let state = &mut server.ext_mut().disk_stall;
+    if released < state.stalled_epoch
+        && let Some(last_epoch) = state.demoted_after.take()
+    {
+        unsynced::drop_superseded(server, last_epoch);
+    }
+}
+
+fn current_wait(server: &Server, nodes_conf: Option<&StateFile>) -> Option<DiskWait> {
+    let call = blocking_call(server, nodes_conf)?;
+    // A wait lasts until its call returns, even if the clients time out and disconnect.
+    if let Some(wait) = server.ext().disk_stall.wait
+        && wait.call == call
+    {
+        return Some(wait);
+    }
+    if server.held.is_empty() {
+        return None;
+    }
+    Some(DiskWait { call, since: server.now.mono })
+}
+
+/// The file call that must return before another write can be acknowledged.
+fn blocking_call(server: &Server, nodes_conf: Option<&StateFile>) -> Option<FileCall> {
+    // The state files come first: the AOF's fsyncs continue while one of them hangs, and would restart the wait.
+    if let Some(call) = blocking_state_call(server, nodes_conf) {
+        return Some(call);
+    }
+    if !has_unreleased_epoch(server) {
+        return None;
+    }
+    let background = server.persistence.aof.background.as_ref()?;
+    background.current_call().map(FileCall::Aof)
+}
+
+/// Like `blocking_call`, for the files that synchronous replication waits for.
+fn blocking_state_call(server: &Server, nodes_conf: Option<&StateFile>) -> Option<FileCall> {
+    let sync = server.sync_replication.as_deref()?;
+    let holds_replies = sync.committed_epoch.is_some() || proof::has_stale_fsync_claim(server);
+    if !holds_replies || proof::may_acknowledge(Some(sync), &server.persistence.aof, &server.config) {
+        return None;
+    }
+    if sync.awaits_nodes_conf {
+        nodes_conf?.current_call().map(FileCall::NodesConf)
+    } else {
+        sync.saving.file.current_call().map(FileCall::SyncState)
+    }
+}
+
+fn has_unreleased_epoch(server: &Server) -> bool {
+    let ended = server.propagation.ended_epoch();
+    !server.persistence.aof.is_released(ended, ended)
+}
