@@ -25,6 +25,8 @@ pub struct Operation {
     /// The name of the method of `Disk` or `DiskFile`.
     pub name: &'static str,
     pub path: PathBuf,
+    /// The job that performs it. None for the event loop.
+    pub job: Option<&'static str>,
 }
 
 impl fmt::Display for Operation {
@@ -61,8 +63,15 @@ pub struct FileFaults {
     /// Has a stalled operation blocked the event loop?
     pub has_blocked_loop: Cell<bool>,
     futile_waits: Cell<u32>,
-    /// Suspends the job that is running. None while the event loop runs.
-    running_job: Cell<Option<NonNull<Yielder<(), ()>>>>,
+    /// None while the event loop runs.
+    running_job: Cell<Option<RunningJob>>,
+}
+
+#[derive(Clone, Copy)]
+struct RunningJob {
+    name: &'static str,
+    /// Suspends the job.
+    yielder: NonNull<Yielder<(), ()>>,
 }
 
 impl FileFaults {
@@ -78,16 +87,16 @@ impl FileFaults {
     }
 
     fn stall(&self) {
-        let Some(yielder) = self.running_job.get() else {
+        let Some(job) = self.running_job.get() else {
             self.block_loop();
             return;
         };
         self.state.set(State::JobStalled);
         while self.is_job_stalled() {
             // SAFETY: `running_job` is set only while its coroutine runs, so this code is on the yielder's stack.
-            unsafe { yielder.as_ref() }.suspend(());
+            unsafe { job.yielder.as_ref() }.suspend(());
         }
-        self.running_job.set(Some(yielder));
+        self.running_job.set(Some(job));
     }
 
     fn block_loop(&self) {
@@ -99,7 +108,8 @@ impl FileFaults {
 impl Interceptor for FileFaults {
     fn admit(&self, name: &'static str, path: &Path) -> io::Result<()> {
         let index = self.operations.borrow().len();
-        uncounted(|| self.operations.borrow_mut().push(Operation { name, path: path.to_owned() }));
+        let job = self.running_job.get().map(|job| job.name);
+        uncounted(|| self.operations.borrow_mut().push(Operation { name, path: path.to_owned(), job }));
         if let State::Armed(armed_index, effect) = self.state.get()
             && armed_index == index
         {
@@ -118,11 +128,11 @@ impl Interceptor for FileFaults {
         Ok(())
     }
 
-    fn wrap_job(self: Rc<Self>, mut job: Box<dyn Job>) -> Box<dyn Job> {
+    fn wrap_job(self: Rc<Self>, name: &'static str, mut job: Box<dyn Job>) -> Box<dyn Job> {
         let faults = self.clone();
         let coroutine = Coroutine::new(move |yielder, ()| {
             loop {
-                faults.running_job.set(Some(NonNull::from(yielder)));
+                faults.running_job.set(Some(RunningJob { name, yielder: NonNull::from(yielder) }));
                 if job.run(Wait::Never) == Progress::Done {
                     return;
                 }

@@ -415,7 +415,7 @@ impl World {
         let faults = Rc::new(FileFaults::default());
         let machine = &mut self.machines[index];
         if let Some((_, host)) = &machine.running {
-            let jobs = host.jobs.take().into_iter().map(|(name, job)| (name, faults.clone().wrap_job(job)));
+            let jobs = host.jobs.take().into_iter().map(|(name, job)| (name, faults.clone().wrap_job(name, job)));
             host.jobs.replace(jobs.collect());
             machine.file_faults = Some(faults.clone());
         }

@@ -12,7 +12,7 @@ pub trait Interceptor {
     fn admit(&self, name: &'static str, path: &Path) -> io::Result<()>;
 
     /// Called for each new job. Returns the job to run in its place.
-    fn wrap_job(self: Rc<Self>, job: Box<dyn Job>) -> Box<dyn Job>;
+    fn wrap_job(self: Rc<Self>, name: &'static str, job: Box<dyn Job>) -> Box<dyn Job>;
 
     /// Called each time that the event loop waits for a job without a timeout.
     fn note_wait(&self);

@@ -110,7 +110,7 @@ impl Host for TestHost {
 
     fn spawn(&mut self, name: &'static str, job: Box<dyn Job>) -> io::Result<()> {
         let job = match interceptor::current() {
-            Some(interceptor) => interceptor.wrap_job(job),
+            Some(interceptor) => interceptor.wrap_job(name, job),
             None => job,
         };
         self.jobs.borrow_mut().push((name, job));

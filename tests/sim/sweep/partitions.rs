@@ -10,7 +10,8 @@ use super::cuts::{self, Cut, NODES, Scope};
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, PARTIAL_COVERAGE, SYNCHRONOUS, TIMEOUT_MS, Topology};
 use super::progress::{self, Expected, Link, Shard};
 use super::{Case, Checked, pick, run_cases};
-use crate::world::PORT;
+use crate::episodes::is_master;
+use crate::world::{PORT, World};
 
 /// How long a restarted process is down: long enough for a fast failover, but too short for one by timeout.
 const DOWNTIME_MS: u64 = 600;
@@ -92,14 +93,15 @@ impl Case for Partition {
 
         let fault_us = deployment.world.now_us;
         deployment.run(DETECTION_MS);
-        let required = self.required_shards();
+        let expected = self.expected_of_russet(&deployment.world);
+        let required = self.required_shards(&expected);
         let unserved = deployment.await_service(&required, fault_us);
         if !unserved.is_empty() {
             return Err(deployment.failure(&format!("no progress in shards {unserved:?}")));
         }
 
         let recovered_us = deployment.recover()?;
-        for (shard, expected) in self.expected().into_iter().enumerate() {
+        for (shard, expected) in expected.into_iter().enumerate() {
             // A master that Redis would have kept has every write in its AOF.
             let keeps_all = expected == Expected::Stays || self.mode == Mode::Synchronous;
             let is_promised = |at_us| keeps_all || at_us + IN_FLIGHT_US < cut_us || at_us > recovered_us;
@@ -111,8 +113,7 @@ impl Case for Partition {
 
 impl Partition {
     /// The shards that must be served during the partition.
-    fn required_shards(&self) -> Vec<usize> {
-        let expected = self.expected();
+    fn required_shards(&self, expected: &[Expected]) -> Vec<usize> {
         let may_lack_coverage = self.mode == Mode::Defaults && expected.contains(&Expected::Unknown);
         if may_lack_coverage || self.mode == Mode::Synchronous {
             return Vec::new();
@@ -120,6 +121,30 @@ impl Partition {
         (0..expected.len()).filter(|shard| expected[*shard] != Expected::Unknown).collect()
     }
 
+    /// As `expected`, with the exception of two protections. They can move a role to a node with worse links: a
+    /// shutdown fails over before the cuts are detected, or a killed master yields to a replica with more data.
+    fn expected_of_russet(&self, world: &World) -> Vec<Expected> {
+        let expected = self.expected();
+        let Some(Restart { node, signal, after_ms }) = self.restart else { return expected };
+        let has_moved = expected.get(node) == Some(&Expected::Stays) && is_master(world, node + 3);
+        let is_excepted = signal == Signal::Kill || after_ms < DETECTION_MS;
+        if !has_moved || !is_excepted {
+            return expected;
+        }
+        let mut shards = [0, 1, 2].map(|master| Shard { master, replicas: vec![master + 3] });
+        shards[node] = Shard { master: node + 3, replicas: Vec::new() };
+        progress::in_cluster(&shards, |from, to| self.bus_link(from, to))
+            .into_iter()
+            .zip(expected)
+            .map(
+                |(with_new_roles, with_old_roles)| {
+                    if with_new_roles == with_old_roles { with_old_roles } else { Expected::Unknown }
+                },
+            )
+            .collect()
+    }
+
+    /// What Redis would do with each shard.
     fn expected(&self) -> Vec<Expected> {
         let shard = |master: usize, mut replicas: Vec<usize>| {
             replicas.retain(|replica| self.restart.is_none_or(|restart| restart.node != *replica));

@@ -13,7 +13,7 @@ pub struct Circumstances {
 /// Does Redis perform the counterpart of this operation on its main thread?
 pub fn blocks_on(operation: &Operation, circumstances: Circumstances) -> bool {
     let path = operation.path.to_string_lossy();
-    let is_configuration = path.ends_with(".conf") || path.ends_with(".conf.tmp");
+    let is_configuration = path.ends_with(".conf") || operation.job == Some("nodes-conf");
     if circumstances.saves_in_foreground || is_configuration || path.ends_with(".manifest") {
         return true;
     }
@@ -22,5 +22,6 @@ pub fn blocks_on(operation: &Operation, circumstances: Circumstances) -> bool {
     }
     // A child process writes the base file of the AOF. The main thread installs it, and unlinks the old files.
     let is_directory_operation = matches!(operation.name, "create_dir" | "sync_dir" | "rename" | "size" | "unlink");
-    path.contains("appendonlydir") && is_directory_operation
+    let is_for_aof = path.contains("appendonlydir") || operation.job == Some("aof");
+    is_for_aof && is_directory_operation
 }
