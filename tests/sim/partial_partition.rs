@@ -1,6 +1,6 @@
-//! A master that is cut off from the other masters, but not from its replica.
+//! Partitions in which some nodes reach both sides. `sweep` enumerates them.
 
-use crate::episodes::{BUS_PORT, Files, Setup};
+use crate::episodes::{BUS_PORT, Files, Setup, isolate};
 use crate::network::{Rule, Verdict};
 use crate::scene::{A, B, Scene, serves};
 
@@ -19,4 +19,40 @@ fn a_master_that_reaches_only_replicas_is_replaced_while_the_partition_lasts() {
         scene.wait(10_000, |world| [B, 1, 2].iter().all(|node| serves(world, *node)));
         scene.assert_nothing_lost_and_master_is(B);
     }
+}
+
+/// Restarts A by SIGTERM, after the nodes have detected these cuts.
+fn restart_during(cuts: &[(usize, usize)]) -> Scene {
+    let mut scene = Scene::of(Setup { timeout_ms: 3000, ..Setup::of(Files::Aof) }, 1);
+    for &(one, other) in cuts {
+        scene.world.cut(one, other);
+        scene.world.cut(other, one);
+    }
+    scene.run(8000);
+    scene.terminate(&[A]);
+    scene.world.start(A);
+    scene.run(7000);
+    scene
+}
+
+#[test]
+fn a_shutdown_does_not_fail_over_if_another_master_would_lose_its_majority() {
+    let scene = restart_during(&[(1, 2), (1, B)]);
+    assert!([A, 1, 2].iter().all(|node| serves(&scene.world, *node)));
+}
+
+#[test]
+fn a_shutdown_fails_over_if_every_master_keeps_a_majority() {
+    for cut in [(1, 2), (1, B)] {
+        let scene = restart_during(&[cut]);
+        assert!([B, 1, 2].iter().all(|node| serves(&scene.world, *node)), "{cut:?}");
+    }
+}
+
+#[test]
+fn a_restarted_voter_suspects_an_unreachable_master_after_one_node_timeout() {
+    let mut scene = Scene::of(Setup { timeout_ms: 3000, ..Setup::of(Files::Aof) }, 1);
+    isolate(&mut scene.world, A, Verdict::Drop, None);
+    scene.kill_for(1, 10);
+    scene.wait(6000, |world| serves(world, B));
 }

@@ -128,6 +128,22 @@ impl Cluster {
         reporters.into_iter().filter(|reporter| self.nodes.get(*reporter).is_some_and(Node::is_voter)).count()
     }
 
+    /// Would a working voter lose its majority if `successor` replaced this master? In a partial partition, this master
+    /// may be the only other voter that it reaches.
+    pub(super) fn would_isolate_voter(&self, successor: &Node) -> bool {
+        let valid_us = self.settings.node_timeout_us().saturating_mul(2);
+        let is_reported_by = |node: &Node, reporter: NodeKey| {
+            node.failure_reports.get(&reporter).is_some_and(|time| self.now.mono.since(*time) <= valid_us)
+        };
+        let other_voters = || self.nodes.iter().filter(|(key, node)| *key != MYSELF && node.is_voter());
+        let needs_this_master = |voter: NodeKey| {
+            let reached = other_voters().filter(|(_, node)| !is_reported_by(node, voter));
+            reached.count() < self.nodes.quorum()
+        };
+        other_voters()
+            .any(|(key, voter)| !voter.is_suspect() && is_reported_by(successor, key) && needs_this_master(key))
+    }
+
     /// Turns `fail?` into `fail` and broadcasts that, if a majority of the voters suspects the node.
     fn fail_if_majority(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get(key) else { return };

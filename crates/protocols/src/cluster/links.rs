@@ -308,6 +308,8 @@ impl Cluster {
         }
         let number = self.links.add(Link::outbound(key, self.now));
         node.link = Some(number);
+        // The attempt may go unanswered for long, so the node timeout starts now.
+        node.ping_sent.get_or_insert(self.now);
         let host = node.address.ip.clone();
         let port = node.address.bus_port;
         self.outputs.push_back(Output::Connect { link: link_id(number), host, port });
