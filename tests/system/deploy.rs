@@ -231,14 +231,18 @@ fn the_charts_switches_for_meshes_shrinking_and_spreading_take_effect() {
 }
 
 #[test]
-fn the_chart_widens_the_failback_window_unless_the_image_is_too_old() {
+fn the_chart_widens_the_failback_window_without_an_option_that_older_images_refuse() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
     }
     let render = |values: &str| stdout_of(&mut helm("template", values));
-    assert!(render("shards=3").contains("- --cluster-failback-window\n            - \"300000\"\n"));
-    for values in ["image.tag=0.4.0", "failbackWindowSeconds=0", "failbackWindowSeconds=null", "mode=standalone"] {
-        assert!(!render(values).contains("cluster-failback-window"), "{values}");
+    for values in ["shards=3", "failbackWindowSeconds=null"] {
+        let text = render(values);
+        assert!(text.contains("RUSSET_CLUSTER_FAILBACK_WINDOW, value: \"300000\""), "{values}");
+        assert!(!text.contains("cluster-failback-window"), "{values}");
+    }
+    for values in ["failbackWindowSeconds=0", "mode=standalone"] {
+        assert!(!render(values).contains("RUSSET_CLUSTER_FAILBACK_WINDOW"), "{values}");
     }
 }
 

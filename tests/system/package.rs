@@ -111,15 +111,20 @@ fn the_package_configures_without_its_configuration_file() {
 
 /// What the image's first process would execute for these arguments.
 fn started_for(arguments: &[&str]) -> String {
+    started_with(&[], arguments)
+}
+
+/// Like `started_for`, with additional environment variables.
+fn started_with(variables: &[(&str, &str)], arguments: &[&str]) -> String {
     let folder = Folder::new("start");
     // A stub that prints its arguments replaces the program.
     let program = folder.0.join("russet");
     std::fs::write(&program, "#!/bin/sh\necho russet \"$@\"\n").expect("a program");
     run(Command::new("chmod").arg("+x").arg(&program));
     let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
-    run(Command::new(format!("{ROOT}/deploy/packaging/container-start")).args(arguments).env("PATH", path))
-        .trim_end()
-        .to_owned()
+    let mut command = Command::new(format!("{ROOT}/deploy/packaging/container-start"));
+    command.args(arguments).env("PATH", path).envs(variables.iter().copied());
+    run(&mut command).trim_end().to_owned()
 }
 
 #[test]
@@ -138,6 +143,9 @@ fn a_container_adds_options_to_its_configuration() {
     assert_eq!(started_for(&["echo", "a command"]), "a command");
     let license = format!("{ROOT}/LICENSE-MIT");
     assert_eq!(started_for(&[&license]), format!("russet {license}"), "a configuration may have any name");
+    let window = [("RUSSET_CLUSTER_FAILBACK_WINDOW", "7000")];
+    assert_eq!(started_with(&window, &["/my.conf"]), "russet /my.conf --cluster-failback-window 7000");
+    assert_eq!(started_with(&window, &["cli", "PING"]), "russet cli PING");
     // The image changes this line of the sample.
     let sample = std::fs::read_to_string(format!("{ROOT}/config/russet.conf")).expect("the sample");
     assert!(sample.lines().any(|line| line == "#protected-mode yes"));

@@ -32,7 +32,7 @@ joinResources: {}
 # When a pod starts, that container evens out the masters over the machines by graceful failovers. So does the Job.
 spreadMasters: true
 # A master whose pod is back within this time gets its role again (cluster-failback-window). 0 leaves the directive
-# unset, which an image of Russet 0.4.0 or earlier needs unless its tag is its version.
+# to `config`.
 failbackWindowSeconds: 300
 
 proxy:

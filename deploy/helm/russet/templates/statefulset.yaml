@@ -22,6 +22,12 @@ spec:
           {{- include "russet.container" . | nindent 10 }}
             - { name: data, mountPath: /data }
           {{- $env | nindent 10 }}
+            {{- /* The value is absent after `helm upgrade --reuse-values`. */}}
+            {{- $window := ternary 300 .Values.failbackWindowSeconds (kindIs "invalid" .Values.failbackWindowSeconds) }}
+            {{- if and (eq $mode "cluster") $window }}
+            # The image's entry point passes this to the server. An older image would refuse the directive itself.
+            - { name: RUSSET_CLUSTER_FAILBACK_WINDOW, value: {{ mul $window 1000 | quote }} }
+            {{- end }}
           {{- if eq $mode "sentinel" }}
           command: [sh, /etc/russet/node/start-server]
           lifecycle:
@@ -37,12 +43,6 @@ spec:
             # Places a master and its replicas on different machines.
             - --availability-zone
             - $(NODE_NAME)
-            {{- /* This is an option, because pods that still run an older image read the configuration file too. */}}
-            {{- $lacksWindow := regexMatch `^v?0\.([1-3]\.\d+|4\.0)\b` (toString .Values.image.tag) }}
-            {{- if and .Values.failbackWindowSeconds (not $lacksWindow) }}
-            - --cluster-failback-window
-            - {{ mul .Values.failbackWindowSeconds 1000 | quote }}
-            {{- end }}
             {{- end }}
           {{- end }}
           ports:
