@@ -216,8 +216,10 @@ fn group_of(key_hash: u64) -> usize {
 
 /// A key's contribution to the digest of its group.
 fn digest_of(key_hash: u64, bits: u32) -> u16 {
+    // The keys of a segment share the leading bits of their hashes, so those must not dominate the digest.
+    let key_factor = key_hash.rotate_left(32);
     // The high bits of the product depend on all access bits, and in a different way for each key.
-    let product = key_hash.wrapping_mul(u64::from(bits) + 1);
+    let product = key_factor.wrapping_mul(u64::from(bits) + 1);
     (product >> 48) as u16
 }
 
@@ -396,6 +398,19 @@ mod tests {
         }
         let idle_ms = |key: &[u8]| lru::idle_ms(replica.inspect(DB, key).unwrap().lru(), replica.now);
         assert_eq!((idle_ms(b"key:7"), idle_ms(b"key:8")), (0, 50_000));
+    }
+
+    #[test]
+    fn equal_changes_of_two_keys_in_one_segment_do_not_cancel_out() {
+        // In a table of 50 million keys, the hashes in a segment share about this many leading bits.
+        const SHARED_BITS: u32 = 17;
+        let seed = HashSeed::new(1);
+        let digest_change = |key: u32| {
+            let key_hash = 0xabcd << 48 | seed.hash(&key.to_le_bytes()) >> SHARED_BITS;
+            digest_of(key_hash, s3fifo::UNKNOWN) ^ digest_of(key_hash, s3fifo::used(s3fifo::UNKNOWN))
+        };
+        let cancelled = (0..1000).filter(|&key| digest_change(key) == digest_change(key + 1000)).count();
+        assert!(cancelled < 10, "{cancelled} of 1000 pairs");
     }
 
     #[test]
