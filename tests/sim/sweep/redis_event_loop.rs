@@ -17,7 +17,9 @@ pub fn blocks_on(operation: &Operation, circumstances: Circumstances) -> bool {
     if circumstances.saves_in_foreground || is_configuration || path.ends_with(".manifest") {
         return true;
     }
-    if path.contains(".incr") {
+    // During a rewrite, the next incremental file is named like a temporary base.
+    let is_next_incremental = path.ends_with(".base") && operation.job != Some("snapshot");
+    if path.contains(".incr") || is_next_incremental {
         return operation.name != "sync" || circumstances.is_appendfsync_always;
     }
     // A child process writes the base file of the AOF. The main thread installs it, and unlinks the old files.
