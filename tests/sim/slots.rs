@@ -200,6 +200,22 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
 }
 
 #[test]
+fn a_target_accepts_no_write_before_its_claim_is_saved() {
+    let mut world = World::new(7, 6, CONFIG);
+    make_cluster(&mut world);
+    world.hold_job(0, Some("nodes-conf"));
+    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
+    assert!(world.run_until(2000, |world| last_end(world, 0) == Some(MoveState::Success)));
+    let client = world.connect(0).expect("the target runs");
+    world.send(client, b"SET {6ZJ} 1\r\n");
+    world.run_for(500);
+    assert_eq!(world.inboxes.get(&client), None);
+    world.hold_job(0, None);
+    world.run_for(200);
+    assert_eq!(world.inboxes[&client], b"+OK\r\n");
+}
+
+#[test]
 fn a_write_to_an_expired_key_of_another_slot_during_a_handover_is_the_same_on_the_replica() {
     let mut world = World::new(7, 6, CONFIG);
     make_cluster(&mut world);

@@ -37,6 +37,7 @@ russet_core::workspace_methods! {
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
         fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);
+        fn take_import_claim(self: &mut Self) -> bool;
     }
     DiskQueueMethods for DiskQueue {
         fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker);

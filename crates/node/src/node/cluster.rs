@@ -168,8 +168,8 @@ impl Node {
         }
     }
 
-    /// Pauses writes on a promoted replica until its new role is saved in nodes.conf. After a crash, it would otherwise
-    /// restart as a replica and discard those writes in a resync.
+    /// Pauses writes until this master's new claim is saved in nodes.conf. After a crash, it would otherwise restart
+    /// without the claimed slots, and discard the writes to them.
     fn pause_writes_until_saved(&mut self) {
         let is_voter = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter());
         if let Some(file) = self.nodes_conf.as_mut()
@@ -241,6 +241,10 @@ impl Node {
             Event::ClaimChanged => {
                 if let Some(file) = &mut self.nodes_conf {
                     file.note_claim();
+                }
+                let is_import = server.cluster.as_mut().is_some_and(|cluster| cluster.take_import_claim());
+                if is_import {
+                    self.pause_writes_until_saved();
                 }
             }
             _ => {}

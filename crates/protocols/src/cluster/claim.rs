@@ -42,9 +42,16 @@ impl Cluster {
         // Take a new epoch, so that this claim wins against the former owner's.
         self.ensure_highest_epoch();
         log::notice(&format!("Imported slots {slots} with their keys"));
+        self.has_import_claim = true;
         self.mark_changed(SaveNeed::Synced);
         self.announce_claim();
         self.finish_call();
+    }
+
+    /// Returns true once after `claim_slots`. The server must then pause writes until the claim is saved: the former
+    /// owner takes the slots back if it hears no claim.
+    pub(crate) fn take_import_claim(&mut self) -> bool {
+        std::mem::take(&mut self.has_import_claim)
     }
 
     /// Announces this master's slots with a new configuration epoch, so that they win against a claim made in the

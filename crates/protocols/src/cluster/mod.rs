@@ -293,6 +293,8 @@ pub struct Cluster {
     alarm: Option<MonoTime>,
     /// Whether the pongs that `take_answers` prepared for the ping responder may be out of date.
     has_stale_pongs: bool,
+    /// See `take_import_claim`.
+    has_import_claim: bool,
 }
 
 impl Cluster {
@@ -389,6 +391,7 @@ impl Cluster {
             next_random_ping: now.mono,
             alarm: None,
             has_stale_pongs: false,
+            has_import_claim: false,
         };
         cluster.describe_myself();
         cluster
