@@ -1,8 +1,8 @@
 //! Records the file operations of one process, and injects a fault into one of them.
 //!
-//! Each job runs in a coroutine, so that it can stall inside an operation while the event loop continues. The event loop
-//! cannot be suspended in that way. If it stalls, its turn runs to the end, but the world withholds the turn's output and
-//! all further events until the stall is over.
+//! Each job runs in a coroutine, so that it can stall inside an operation while the event loop continues. The event
+//! loop cannot be suspended in that way. If it stalls, its turn runs to the end, but the world withholds the turn's
+//! output and all further events until the stall is over.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -163,7 +163,8 @@ struct SuspendableJob {
     faults: Rc<FileFaults>,
 }
 
-// SAFETY: `Job` requires `Send` for the reactor's threads. A simulated host is not `Send`, and keeps its jobs to itself.
+// SAFETY: `Job` requires `Send` for the reactor's threads. A simulated host is not `Send`, and keeps its jobs to
+// itself.
 unsafe impl Send for SuspendableJob {}
 
 impl Job for SuspendableJob {

@@ -22,7 +22,8 @@ fn a_shutdown_fails_over_although_answers_are_late() {
 const OTHER_MASTER: usize = 1;
 const CANDIDATE: usize = 2;
 
-/// Two masters, of which A is killed during a graceful failover. The vote of `slow_voter` waits for its disk until then.
+/// Two masters, of which A is killed during a graceful failover. The vote of `slow_voter` waits for its disk until
+/// then.
 fn kill_one_of_two_masters_in_election(slow_voter: usize) -> World {
     let mut world = World::new(1, 3, CONFIG);
     ask(&mut world, A, &["CLUSTER", "ADDSLOTSRANGE", "0", "8191"]);

@@ -1,6 +1,6 @@
-//! Enumerates faults: every partition of a deployment (`partitions`), and every step of a procedure (`steps`). Each case
-//! checks progress while its fault lasts (`progress`), and safety after it. Overlapping faults are left to the random
-//! episodes.
+//! Enumerates faults: every partition of a deployment (`partitions`), and every step of a procedure (`steps`). Each
+//! case checks progress while its fault lasts (`progress`), and safety after it. Overlapping faults are left to the
+//! random episodes.
 //!
 //! `cargo test` runs a seeded sample. `scripts/sweep` runs all cases, and sets these variables:
 //! - `RUSSET_SWEEP_ONE_IN=N` runs one case in N.

@@ -1,7 +1,7 @@
 //! Every fault at every step of a procedure. A step is a message between two nodes, or a file operation.
 //!
-//! A first run without faults lists the steps. Each case replays that run up to its step. The victim is the sender or the
-//! receiver of the message, or the node that performs the operation. Any other node is between two of its own steps
+//! A first run without faults lists the steps. Each case replays that run up to its step. The victim is the sender or
+//! the receiver of the message, or the node that performs the operation. Any other node is between two of its own steps
 //! then, so another case covers it.
 
 use std::cell::{Cell, RefCell};

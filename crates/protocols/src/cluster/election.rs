@@ -253,7 +253,8 @@ impl Cluster {
         (FIRST_VOTE_TIMEOUT_US << self.election.attempts.min(10)).min(longest_us)
     }
 
-    /// Records whether any packet waits for nodes.conf. A candidate's vote requests are the last of its packets to wait.
+    /// Records whether any packet waits for nodes.conf. A candidate's vote requests are the last of its packets to
+    /// wait.
     pub(crate) fn note_held_packets(&mut self, has_held_packets: bool) {
         self.election.are_requests_held = has_held_packets;
     }

@@ -55,8 +55,8 @@ pub fn has_unsynced_replies(server: &Server) -> bool {
     !server.held.is_empty() && has_unreleased_epoch(server)
 }
 
-/// Is this a master that a replica could replace? Outside a cluster, a master knows neither its replicas' priorities nor
-/// whether sentinels monitor it, so any online replica counts.
+/// Is this a master that a replica could replace? Outside a cluster, a master knows neither its replicas' priorities
+/// nor whether sentinels monitor it, so any online replica counts.
 pub fn has_eligible_replica(server: &Server) -> bool {
     match &server.cluster {
         Some(cluster) => cluster.is_replaceable(),
