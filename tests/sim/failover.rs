@@ -559,3 +559,18 @@ fn without_a_majority_a_shutdown_is_prompt_and_a_manual_failover_pauses_five_sec
     scene.settle();
     scene.history.assert_nothing_lost(&mut scene.world);
 }
+
+#[test]
+fn a_replica_that_missed_writes_because_of_its_disk_is_elected_only_after_a_sync() {
+    for has_synced in [false, true] {
+        let mut scene = Scene::of(Setup { timeout_ms: 3000, ..Setup::of(Files::Aof) }, 1);
+        scene.world.fill_disk(B, true);
+        scene.run(2000);
+        scene.world.fill_disk(B, false);
+        if has_synced {
+            scene.settle();
+        }
+        scene.kill_for(A, 8000);
+        scene.assert_nothing_lost_and_master_is(if has_synced { B } else { A });
+    }
+}

@@ -17,13 +17,18 @@ pub fn blocks_on(operation: &Operation, circumstances: Circumstances) -> bool {
     if circumstances.saves_in_foreground || is_configuration || path.ends_with(".manifest") {
         return true;
     }
-    // During a rewrite, the next incremental file is named like a temporary base.
-    let is_next_incremental = path.ends_with(".base") && operation.job != Some("snapshot");
-    if path.contains(".incr") || is_next_incremental {
+    if is_on_incremental_file(operation) {
         return operation.name != "sync" || circumstances.is_appendfsync_always;
     }
     // A child process writes the base file of the AOF. The main thread installs it, and unlinks the old files.
     let is_directory_operation = matches!(operation.name, "create_dir" | "sync_dir" | "rename" | "size" | "unlink");
     let is_for_aof = path.contains("appendonlydir") || operation.job == Some("aof");
     is_for_aof && is_directory_operation
+}
+
+pub fn is_on_incremental_file(operation: &Operation) -> bool {
+    let path = operation.path.to_string_lossy();
+    // During a rewrite, the next incremental file is named like a temporary base.
+    let is_next_incremental = path.ends_with(".base") && operation.job != Some("snapshot");
+    path.contains(".incr") || is_next_incremental
 }

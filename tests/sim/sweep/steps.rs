@@ -298,10 +298,18 @@ impl StepCase {
         match self.fault {
             Fault::Kill | Fault::Freeze | Fault::CutOff => failed.push(self.victim),
             Fault::Hang if self.blocks_redis() => failed.push(self.victim),
+            // Under `appendfsync always`, Redis exits if it cannot write a command.
+            Fault::Fail if self.procedure.directives.contains(&ALWAYS) && self.is_on_incremental_file() => {
+                failed.push(self.victim)
+            }
             Fault::Restart | Fault::Reboot => failed.retain(|node| *node != self.victim),
             Fault::Slow | Fault::Hang | Fault::Fail => {}
         }
         failed
+    }
+
+    fn is_on_incremental_file(&self) -> bool {
+        matches!(&self.step, Step::File { operation, .. } if redis_event_loop::is_on_incremental_file(operation))
     }
 
     fn blocks_redis(&self) -> bool {

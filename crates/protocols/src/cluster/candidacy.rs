@@ -46,6 +46,8 @@ pub(super) struct Candidacy {
     /// Whether the master has refused this replica since its last sync, because their `cluster-pinned-databases`
     /// differ.
     is_refused: bool,
+    /// Whether this replica has disconnected because of its disk since its last sync.
+    has_dropped_writes: bool,
     /// When a voter last sent this former master the `REPLACED_EARLY` flag, which means that this node returned within
     /// the node timeout of the vote that replaced it.
     pub(super) returned_in_time_at: Option<MonoTime>,
@@ -84,11 +86,14 @@ impl Candidacy {
 }
 
 impl Cluster {
-    /// Records that this replica's data are current, if its replication link is up.
+    /// Records whether this replica's data are current.
     pub(super) fn refresh_candidacy(&mut self) {
         if self.local.is_master_link_up {
             self.candidacy.origin = Origin::Synced(self.now.mono);
             self.candidacy.is_refused = false;
+            self.candidacy.has_dropped_writes = false;
+        } else if self.readiness.has_dropped_writes {
+            self.candidacy.has_dropped_writes = true;
         }
     }
 
@@ -185,6 +190,12 @@ impl Cluster {
         }
         if self.readiness.has_dropped_writes {
             return Some("this replica cannot write to its disk.");
+        }
+        // Redis exits at such an error, and is no candidate after its restart until it has synced.
+        if self.candidacy.has_dropped_writes && !self.accepts_any_age() {
+            return Some(
+                "this replica has missed writes because of a disk error. CLUSTER FAILOVER FORCE accepts their loss.",
+            );
         }
         if self.candidacy.is_refused && !self.accepts_any_age() {
             return Some(
