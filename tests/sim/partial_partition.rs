@@ -36,16 +36,38 @@ fn restart_during(cuts: &[(usize, usize)]) -> Scene {
 }
 
 #[test]
-fn a_shutdown_does_not_fail_over_if_another_master_would_lose_its_majority() {
-    let scene = restart_during(&[(1, 2), (1, B)]);
-    assert!([A, 1, 2].iter().all(|node| serves(&scene.world, *node)));
+fn a_shutdown_does_not_fail_over_to_a_replica_that_another_master_cannot_reach() {
+    // Node 1 would lose its majority, or never learn of the failover.
+    for cut in [(1, 2), (1, A)] {
+        let scene = restart_during(&[cut, (1, B)]);
+        assert!([A, 1, 2].iter().all(|node| serves(&scene.world, *node)), "{cut:?}");
+    }
 }
 
 #[test]
-fn a_shutdown_fails_over_if_every_master_keeps_a_majority() {
-    for cut in [(1, 2), (1, B)] {
+fn a_shutdown_fails_over_if_the_other_masters_reach_the_replica() {
+    for cut in [(1, 2), (4, A), (4, B)] {
         let scene = restart_during(&[cut]);
         assert!([B, 1, 2].iter().all(|node| serves(&scene.world, *node)), "{cut:?}");
+    }
+}
+
+#[test]
+fn a_shutdown_does_not_pause_writes_for_a_replica_that_lacks_a_majority() {
+    let scene = restart_during(&[(1, B), (2, B)]);
+    let since_us = scene.world.now_us - 14_000_000;
+    assert!(scene.history.longest_gap_ms(&scene.world, 0, since_us) < 4000);
+}
+
+#[test]
+fn reports_about_a_replicas_restart_do_not_prevent_a_failover_to_it() {
+    for seed in 0..5 {
+        let mut scene = Scene::of(Setup::of(Files::Aof), seed);
+        scene.run(16_000);
+        scene.kill_for(B, 1000);
+        scene.run(300);
+        scene.terminate(&[A]);
+        assert!(serves(&scene.world, B));
     }
 }
 

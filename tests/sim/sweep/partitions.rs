@@ -128,20 +128,9 @@ impl Partition {
         let Some(Restart { node, signal, after_ms }) = self.restart else { return expected };
         let has_moved = expected.get(node) == Some(&Expected::Stays) && is_master(world, node + 3);
         let is_excepted = signal == Signal::Kill || after_ms < DETECTION_MS;
-        if !has_moved || !is_excepted {
-            return expected;
-        }
-        let mut shards = [0, 1, 2].map(|master| Shard { master, replicas: vec![master + 3] });
-        shards[node] = Shard { master: node + 3, replicas: Vec::new() };
-        progress::in_cluster(&shards, |from, to| self.bus_link(from, to))
-            .into_iter()
-            .zip(expected)
-            .map(
-                |(with_new_roles, with_old_roles)| {
-                    if with_new_roles == with_old_roles { with_old_roles } else { Expected::Unknown }
-                },
-            )
-            .collect()
+        let mut past_and_present_masters = (0..NODES).filter(|other| *other < 3 || is_master(world, *other));
+        let is_cut_off = past_and_present_masters.any(|other| self.bus_link(node + 3, other) != Link::Up);
+        if has_moved && is_excepted && is_cut_off { vec![Expected::Unknown; 3] } else { expected }
     }
 
     /// What Redis would do with each shard.

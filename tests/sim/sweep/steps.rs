@@ -342,6 +342,8 @@ impl StepCase {
             Fault::Slow | Fault::Fail => false,
             // The victim may be replaced after the timeout, without the writes that it has not replicated.
             Fault::Freeze | Fault::CutOff | Fault::Hang => !is_standalone && at_us + IN_FLIGHT_US > fault_us,
+            // A replaced master that returns accepts writes until the sentinels demote it.
+            Fault::Kill if self.procedure.topology == Topology::Sentinel => at_us > fault_us + IN_FLIGHT_US,
             // Replies that were in flight arrive after the fault.
             _ if at_us > fault_us + IN_FLIGHT_US => false,
             Fault::Reboot if directives.contains(&EVERYSEC) => at_us + EVERYSEC_US > fault_us,

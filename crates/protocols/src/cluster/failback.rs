@@ -276,7 +276,7 @@ impl Cluster {
         let is_serving = self.nodes.myself().is_voter() && self.state.is_ok && !self.readiness.is_shutting_down;
         let is_idle = !self.is_failing_over() && self.migrating.is_empty() && self.importing.is_empty();
         let is_target_eligible =
-            target.master == Some(MYSELF) && can_take_over(target) && !self.would_isolate_voter(target);
+            target.master == Some(MYSELF) && can_take_over(target) && !self.may_be_cut_off_from_voter(target);
         let is_target_as_durable = target.process.status.flags.durability() >= self.readiness.durability;
         let is_cluster_stable = !self.nodes.iter().any(|(key, node)| self.may_change_role(key, node));
         is_serving && is_idle && is_target_eligible && is_target_as_durable && is_cluster_stable

@@ -128,20 +128,23 @@ impl Cluster {
         reporters.into_iter().filter(|reporter| self.nodes.get(*reporter).is_some_and(Node::is_voter)).count()
     }
 
-    /// Would a working voter lose its majority if `successor` replaced this master? In a partial partition, this master
-    /// may be the only other voter that it reaches.
-    pub(super) fn would_isolate_voter(&self, successor: &Node) -> bool {
-        let valid_us = self.settings.node_timeout_us().saturating_mul(2);
-        let is_reported_by = |node: &Node, reporter: NodeKey| {
-            node.failure_reports.get(&reporter).is_some_and(|time| self.now.mono.since(*time) <= valid_us)
-        };
-        let other_voters = || self.nodes.iter().filter(|(key, node)| *key != MYSELF && node.is_voter());
-        let needs_this_master = |voter: NodeKey| {
-            let reached = other_voters().filter(|(_, node)| !is_reported_by(node, voter));
-            reached.count() < self.nodes.quorum()
-        };
-        other_voters()
-            .any(|(key, voter)| !voter.is_suspect() && is_reported_by(successor, key) && needs_this_master(key))
+    /// Is there evidence of a partial partition that may separate `successor` from a working voter? After a failover,
+    /// that voter could lose its majority, or never learn of the new master.
+    pub(super) fn may_be_cut_off_from_voter(&self, successor: &Node) -> bool {
+        let mut working_voters =
+            self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.flags.has(NodeFlags::FAIL));
+        // A voter that is cut off from this master cannot report to it.
+        working_voters.any(|(key, voter)| voter.is_suspect() || self.is_unreachable_for(successor, key))
+    }
+
+    /// Has `reporter` recently failed to reach a node with which this node had a working link at the time? A report
+    /// that is not much newer than that link may be about a restart that is over.
+    fn is_unreachable_for(&self, node: &Node, reporter: NodeKey) -> bool {
+        let Some(reported_at) = node.failure_reports.get(&reporter) else { return false };
+        let Some(link) = node.link.and_then(|link| self.links.get(link)) else { return false };
+        let timeout_us = self.settings.node_timeout_us();
+        let is_recent = self.now.mono.since(*reported_at) <= timeout_us.saturating_mul(2);
+        is_recent && reported_at.since(link.created.mono) > timeout_us
     }
 
     /// Turns `fail?` into `fail` and broadcasts that, if a majority of the voters suspects the node.

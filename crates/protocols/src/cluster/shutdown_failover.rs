@@ -165,7 +165,7 @@ impl Cluster {
         let replicas = self.nodes.replicas_of(MYSELF);
         let candidates =
             replicas.filter(|(key, node)| can_take_over(node) && !asked.contains(key) && self.is_available(*key, node));
-        let candidates = candidates.filter(|(_, node)| !self.would_isolate_voter(node));
+        let candidates = candidates.filter(|(_, node)| !self.may_be_cut_off_from_voter(node));
         candidates.max_by_key(|(key, node)| {
             let is_synced_former_master = self.is_failback_target(*key) && node.process.is_in_sync;
             (is_synced_former_master, node.repl_offset, Reverse(node.id))
