@@ -1,10 +1,14 @@
 //! AOF rewrites on a slow or failing disk, with a kill and a power loss after every file operation.
 
 use std::collections::HashMap;
+use std::io;
 use std::path::Path;
+use std::rc::Rc;
 
 use russet::base::disk::{Disk, MemoryDisk, read_all};
+use russet::base::job::Job;
 
+use crate::node::interceptor::{self, Interceptor};
 use crate::runner::{TestNode, encode};
 
 const MANIFEST: &str = "appendonlydir/appendonly.aof.manifest";
@@ -39,6 +43,12 @@ struct Run {
     acknowledged_len: usize,
     durable_len: usize,
     restarts: HashMap<Vec<File>, String>,
+}
+
+/// Fails all appends while the files of a disk have `bytes` or more. Unlike with `set_room`, freed space is reusable.
+struct Quota {
+    disk: MemoryDisk,
+    bytes: u64,
 }
 
 #[test]
@@ -113,6 +123,71 @@ fn a_rewrite_fsyncs_earlier_writes_under_appendfsync_no() {
     node.host.held_job.set(Some("snapshot"));
     assert_eq!(node.ask("BGREWRITEAOF"), STARTED);
     assert_eq!(restart(node.host.disk.after_crash()).ask("GET k"), "v");
+}
+
+#[test]
+fn a_rewrite_that_fills_the_disk_is_aborted_without_an_error_for_writers() {
+    let request = format!("APPEND k {}", "v".repeat(1000));
+    for policy in POLICIES {
+        // One limit is reached at a write to the old incremental file, and the other at a write to the new one.
+        for bytes in [7000, 8000] {
+            let mut node = start(policy);
+            interceptor::set(Some(Rc::new(Quota { disk: node.host.disk.clone(), bytes })));
+            node.host.held_job.set(Some("snapshot"));
+            assert_eq!(node.ask("BGREWRITEAOF"), STARTED);
+            for count in 1..=6 {
+                assert_eq!(node.ask(&request), format!("(int) {count}000"), "{policy} {bytes}");
+            }
+            interceptor::set(None);
+            assert!(node.ask("INFO persistence").contains("aof_last_bgrewrite_status:err"));
+            assert_eq!(restart(node.host.disk.after_kill()).ask("STRLEN k"), "(int) 6000");
+
+            node.host.held_job.set(None);
+            node.ask("CONFIG SET auto-aof-rewrite-min-size 1");
+            node.advance_ms(1000);
+            assert_eq!(node.node.server.persistence.aof.rewrites, 1);
+            assert_eq!(node.host.disk.names().len(), 3);
+            assert_eq!(restart(node.host.disk.after_kill()).ask("STRLEN k"), "(int) 6000");
+        }
+    }
+}
+
+#[test]
+fn a_failed_write_does_not_abort_a_rewrite_that_is_committing() {
+    let mut node = start("everysec");
+    node.host.held_job.set(Some("aof"));
+    assert_eq!(node.ask("BGREWRITEAOF"), STARTED);
+    node.advance_ms(100);
+    assert!(node.node.server.persistence.aof.committing.is_some());
+    node.ask("INCR n");
+    node.host.disk.set_full(true);
+    node.ask("INCR n");
+    assert!(node.ask("INCR n").contains("MISCONF"));
+    node.host.disk.set_full(false);
+    node.host.held_job.set(None);
+    node.advance_ms(2000);
+    assert_eq!(node.node.server.persistence.aof.rewrites, 1);
+    assert_eq!(restart(node.host.disk.after_kill()).ask("GET n"), "2");
+}
+
+impl Interceptor for Quota {
+    fn admit(&self, name: &'static str, _path: &Path) -> io::Result<()> {
+        let used: u64 = self.disk.names().iter().filter_map(|path| self.disk.size(Path::new(path)).ok()).sum();
+        if name == "append" && used >= self.bytes {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+
+    fn wrap_job(self: Rc<Self>, _name: &'static str, job: Box<dyn Job>) -> Box<dyn Job> {
+        job
+    }
+
+    fn note_wait(&self) {}
+
+    fn is_job_stalled(&self) -> bool {
+        false
+    }
 }
 
 impl Run {

@@ -20,7 +20,7 @@ use russet::server::Identity;
 #[allow(dead_code)] // Only the simulator reads the trace.
 pub mod file_trace;
 #[path = "interceptor.rs"]
-#[allow(dead_code)] // Only the simulator sets an interceptor.
+#[allow(dead_code)] // Not every test binary sets an interceptor.
 pub mod interceptor;
 #[path = "uncounted.rs"]
 pub mod uncounted;

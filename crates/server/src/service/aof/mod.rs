@@ -331,6 +331,11 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
             handle_write_success(&mut server.persistence.aof, server.propagation.ended_at());
             sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         }
+        Err(error) if rewrite::has_uncommitted_successor(&server.persistence.aof) => {
+            rewrite::abort_for_write_error(server, &error);
+            // The rewrite is gone, so this retries only once.
+            flush(server, Postpone::Never);
+        }
         Err(error) => handle_write_error(server, &error),
     }
 }

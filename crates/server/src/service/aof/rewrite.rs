@@ -476,6 +476,32 @@ pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
     cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
 }
 
+/// Is a rewrite running whose successor no manifest can list yet? Once the commit is requested, a restart may load
+/// either incremental file, so both need every write.
+pub(super) fn has_uncommitted_successor(aof: &Aof) -> bool {
+    aof.rewrite.is_some() && aof.writer.as_ref().is_some_and(|writer| writer.successor().is_some())
+}
+
+/// Fails the running rewrite and frees its disk space, so that the failed write can be retried in this turn.
+#[cold]
+pub(super) fn abort_for_write_error(server: &mut Server, error: &std::io::Error) {
+    let aof = &server.persistence.aof;
+    debug_assert!(has_uncommitted_successor(aof), "only unlisted files are truncated");
+    let why = reason(error);
+    log::warning(&format!("Aborting the AOF rewrite to free its disk space, because a write to the AOF failed: {why}"));
+    // The removal in the background would free the space too late. It still does so if a truncation fails.
+    if let Some(successor) = aof.writer.as_ref().and_then(|writer| writer.successor()) {
+        let _ = successor.file.truncate(0);
+    }
+    if let Some(rewrite) = &aof.rewrite
+        && let Ok(base) = server.host.disk().open_append(&rewrite.temp_base)
+    {
+        let _ = base.truncate(0);
+    }
+    abandon(&mut PersistenceContext::of(server));
+    failed(server, Failure::abandoned(&why));
+}
+
 /// Called before the dataset is reloaded from the AOF. A rewrite with a temporary incremental file is aborted and
 /// rescheduled, because its data may differ from the files that are loaded. Any other rewrite continues, because its
 /// files hold the same data as those.
