@@ -233,6 +233,16 @@ fn a_failback_that_fails_pauses_writes_once_for_less_than_three_seconds() {
 }
 
 #[test]
+fn a_failback_waits_while_the_former_masters_fsync_hangs() {
+    let mut scene = before_failback();
+    scene.world.hold_job(A, Some("aof"));
+    scene.run(1000);
+    assert!(!fails_back(&mut scene));
+    scene.world.hold_job(A, None);
+    assert!(fails_back(&mut scene));
+}
+
+#[test]
 fn a_stand_in_does_not_resume_writes_without_a_decision() {
     let mut scene = before_failback();
     scene.run(5000);

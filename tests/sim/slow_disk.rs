@@ -1,4 +1,4 @@
-//! Cluster nodes whose disk is slow or hangs. A is a master, B its replica.
+//! Cluster nodes whose disk is slow, hangs or fails. A is a master, B its replica.
 
 use crate::episodes::{Files, Setup, is_master};
 use crate::history::KEYS;
@@ -62,6 +62,82 @@ fn a_master_answers_pings_if_no_reply_is_held_or_no_replica_is_eligible() {
         let has_failed =
             scene.history.run_until(&mut scene.world, 6000, |world| !serves(world, A) || !serves(world, 1));
         assert!(!has_failed);
+    }
+}
+
+#[test]
+fn a_master_whose_aof_fails_under_always_is_replaced() {
+    for is_full in [false, true] {
+        let mut scene = start(1);
+        let disk = scene.world.disk(A);
+        disk.set_full(is_full);
+        disk.fail_syncs(!is_full);
+        scene.wait(6000, |world| serves(world, B));
+        scene.run(3000);
+        assert!(!scene.ask(B, "CLUSTER NODES").contains("fail"), "the demotion ends the silence");
+        disk.set_full(false);
+        disk.fail_syncs(false);
+        scene.assert_nothing_lost_and_master_is(B);
+    }
+}
+
+#[test]
+fn a_master_whose_aof_fails_stays_under_everysec_or_without_a_healthy_replica() {
+    let preparations: [fn(&mut Scene); 3] = [
+        |scene| drop(scene.ask(A, "CONFIG SET appendfsync everysec")),
+        |scene| drop(scene.ask(B, "CONFIG SET cluster-replica-no-failover yes")),
+        |scene| scene.world.fill_disk(B, true),
+    ];
+    for prepare in preparations {
+        let mut scene = start(1);
+        scene.world.run_for(100);
+        prepare(&mut scene);
+        scene.world.fill_disk(A, true);
+        send_write(&mut scene);
+        assert!(!scene.world.run_until(8000, |world| !serves(world, A) || !serves(world, 1)));
+    }
+}
+
+#[test]
+fn a_master_whose_aof_recovers_within_the_node_timeout_keeps_its_role() {
+    let mut scene = start(1);
+    scene.world.fill_disk(A, true);
+    scene.run(1500);
+    scene.world.fill_disk(A, false);
+    scene.run(5000);
+    scene.assert_nothing_lost_and_master_is(A);
+}
+
+#[test]
+fn a_master_whose_aof_fails_still_fails_over_gracefully() {
+    for is_shutdown in [false, true] {
+        let mut scene = Scene::of(Setup { timeout_ms: 15_000, ..Setup::of(Files::Aof) }, 1);
+        scene.world.fill_disk(A, true);
+        scene.run(3000);
+        if is_shutdown {
+            scene.world.terminate(A);
+        } else {
+            scene.ask(B, "CLUSTER FAILOVER");
+        }
+        scene.wait(2000, |world| serves(world, B));
+    }
+}
+
+#[test]
+fn a_hung_fsync_under_everysec_does_not_delay_a_replicas_promotion() {
+    for is_shutdown in [false, true] {
+        let mut scene = Scene::of(Setup { timeout_ms: 15_000, ..Setup::of(Files::Aof) }, 1);
+        for node in [A, B] {
+            scene.ask(node, "CONFIG SET appendfsync everysec");
+        }
+        scene.world.hold_job(B, Some("aof"));
+        scene.run(4000);
+        if is_shutdown {
+            scene.world.terminate(A);
+        } else {
+            scene.world.kill(A);
+        }
+        scene.wait(2000, |world| serves(world, B));
     }
 }
 

@@ -197,7 +197,7 @@ impl Cluster {
     /// Handles a request to take over from this replica's master, which is shutting down or failing back. The request
     /// is ignored, without a reply, if this replica is unfit or is already in a manual failover.
     fn handle_takeover_request(&mut self, master: NodeKey) {
-        // `is_not_durable` means that persistence is failing, or that the first AOF is still being written.
+        // `is_not_durable` means that persistence is failing or stalled, or that the first AOF is not complete yet.
         let is_fit = self.local.is_master_link_up && self.allows_automatic_failover() && !self.readiness.is_not_durable;
         if !is_fit || self.manual.as_replica.is_some() {
             return;

@@ -87,7 +87,7 @@ pub struct Readiness {
     pub is_shutting_down: bool,
     /// This node's configured persistence level.
     pub durability: Durability,
-    /// Whether this node's persistence is failing, or its first AOF is still being written.
+    /// Whether this node's persistence is failing or stalled, or its first AOF is still being written.
     pub is_not_durable: bool,
     /// Did this replica stop replicating because of a disk error that persists?
     pub has_dropped_writes: bool,

@@ -5,16 +5,23 @@
 //! A silent cluster node delays all its bus packets, because peers take any packet as a sign of life. Any other master
 //! holds its replies to PING, for the sentinels. Replication continues, so that the successor has the latest writes.
 //!
+//! Under `appendfsync always`, Redis exits at an AOF error. If such an error lasts for over a second in a cluster, a
+//! master goes silent too, and a replica disconnects. Sentinels need neither, because PING replies with the error.
+//!
 //! Deliberately absent: file calls that block the event loop (`reactor::file_calls`). Called by `node`.
 
 use crate::base::log;
+use crate::cluster::node::NodeFlags;
+use crate::config::AppendFsync;
 use crate::dispatch::unsynced;
+use crate::persistence::aof::Trust;
 use crate::persistence::state_file::StateFile;
 use crate::prelude::*;
 use crate::replication::failover::Failover;
 use crate::server::Server;
-use crate::server::disk_stall::{DiskWait, FileCall};
+use crate::server::disk_stall::{AofError, DiskWait, FileCall};
 
+use super::replication::replica;
 use super::sync_replication::proof;
 
 /// A file call is a stall once it has held replies for longer than this.
@@ -22,20 +29,31 @@ pub const STALL_US: u64 = 1_000_000;
 
 /// Decides whether this server is silent. Called once per turn.
 pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
-    if server.held.is_empty() && server.ext().disk_stall.wait.is_none() {
+    let error = current_error(server);
+    let state = &server.ext().disk_stall;
+    let was_healthy = state.wait.is_none() && state.error.is_none();
+    if was_healthy && server.held.is_empty() && error.is_none() {
         return;
     }
+    let has_lasting_error = error.is_some_and(|error| server.now.mono.since(error.since) > STALL_US);
+    if has_lasting_error {
+        // A master whose disk fails too sends no write at which this replica would disconnect.
+        replica::suspend_if_disk_fails(server);
+    }
+    let awaits_replacement = has_lasting_error && has_online_candidate(server) && !is_leaving_gracefully(server);
     let wait = current_wait(server, nodes_conf);
     let is_stalled = wait.is_some_and(|wait| server.now.mono.since(wait.since) > STALL_US);
-    let is_silent = is_stalled && has_eligible_replica(server);
+    let is_silent = (is_stalled || awaits_replacement) && has_eligible_replica(server);
     let epoch = server.propagation.ended_epoch();
     let state = &mut server.ext_mut().disk_stall;
     if is_silent && !state.is_silent {
-        log::warning(
-            "A file operation has held replies for over a second; not answering pings until it completes, so that a \
-             replica can be promoted. Check the disk.",
-        );
+        let cause = if is_stalled { "A file operation has held replies" } else { "The AOF has been failing" };
+        log::warning(&format!(
+            "{cause} for over a second; not answering pings meanwhile, so that a replica can be promoted. Check the \
+             disk."
+        ));
     }
+    state.error = error;
     state.wait = wait;
     state.is_silent = is_silent;
     if is_stalled {
@@ -64,6 +82,12 @@ pub fn has_eligible_replica(server: &Server) -> bool {
     }
 }
 
+/// Has an fsync been pending for over a second, for which this server's writers would have to wait?
+pub(super) fn is_fsync_overdue(server: &Server) -> bool {
+    let Some(since) = server.persistence.aof.syncing_since else { return false };
+    server.config.appendfsync == AppendFsync::Always && server.now.mono.since(since) > STALL_US
+}
+
 /// Called when a master becomes a replica, after its last epoch has ended.
 pub(super) fn handle_demotion(server: &mut Server) {
     // The target of FAILOVER has all writes, unless the operator has accepted their loss with FORCE.
@@ -84,6 +108,39 @@ fn discard_stalled_replies(server: &mut Server) {
     {
         unsynced::drop_superseded(server, last_epoch);
     }
+}
+
+fn current_error(server: &Server) -> Option<AofError> {
+    if server.config.appendfsync != AppendFsync::Always || server.cluster.is_none() {
+        return None;
+    }
+    let aof = &server.persistence.aof;
+    let previous = server.ext().disk_stall.error;
+    if aof.trust != Trust::Good {
+        let since = previous.map_or(server.now.mono, |error| error.since);
+        return Some(AofError { since, last_epoch: server.propagation.ended_epoch() });
+    }
+    // A repair counts only once an fsync has confirmed it, because the new file may fail like the old one.
+    let error = previous?;
+    let is_repaired = aof.syncing_since.is_none() || aof.released > error.last_epoch;
+    if is_repaired { None } else { Some(error) }
+}
+
+/// Is a replica connected that is not flagged `nofailover`? A replica whose disk is failing disconnects, and starts no
+/// election. Silence would then only take the cluster down.
+fn has_online_candidate(server: &Server) -> bool {
+    let Some(cluster) = &server.cluster else { return false };
+    server.replication.replicas.iter().any(|(_, replica)| {
+        let node = cluster.nodes().iter().find(|(_, node)| replica.node_id == node.id.as_bytes());
+        let refuses_failover = node.is_some_and(|(_, node)| node.flags.has(NodeFlags::NOFAILOVER));
+        replica.is_online() && !refuses_failover
+    })
+}
+
+/// Is a graceful failover in progress, which needs this master's bus packets?
+fn is_leaving_gracefully(server: &Server) -> bool {
+    let is_failing_over = server.cluster.as_ref().is_some_and(|cluster| cluster.is_failing_over());
+    is_failing_over || server.shutdown_wait.is_some()
 }
 
 fn current_wait(server: &Server, nodes_conf: Option<&StateFile>) -> Option<DiskWait> {

@@ -26,6 +26,7 @@ use crate::server::slot_migration::SlotMigrations;
 use crate::server::{ClientFlags, ClientId, PauseCause, Server};
 use crate::service::slot_migration::MigrationContext;
 
+use super::disk_stall;
 use super::replication::replica;
 use super::slot_migration::{export, import, leftovers};
 use crate::dispatch::redirect::redirect_blocked;
@@ -48,7 +49,9 @@ pub fn readiness(server: &Server) -> Readiness {
         },
         is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
         durability: durability(&server.config),
-        is_not_durable: persistence.is_failing() || persistence.aof.state == AofState::WaitRewrite,
+        is_not_durable: persistence.is_failing()
+            || persistence.aof.state == AofState::WaitRewrite
+            || disk_stall::is_fsync_overdue(server),
         has_dropped_writes: replica::awaits_disk(server),
         is_draining_stream: master.is_some_and(|master| master.has_ended),
         has_complete_stream: master.is_some_and(|master| master.has_complete_stream),
