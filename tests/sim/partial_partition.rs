@@ -21,6 +21,21 @@ fn a_master_that_reaches_only_replicas_is_replaced_while_the_partition_lasts() {
     }
 }
 
+#[test]
+fn a_replica_that_reaches_its_failed_master_is_elected_although_a_voter_restarts() {
+    for seed in 0..4 {
+        let mut scene = Scene::of(Setup { timeout_ms: 3000, ..Setup::of(Files::Aof) }, seed);
+        for (from, to) in [(A, 1), (1, A), (A, 2), (2, A)] {
+            scene.world.cut(from, to);
+        }
+        // The voter reports the failure, but its vote never leaves.
+        scene.world.hold_job(2, Some("nodes-conf"));
+        scene.wait(6000, |world| !serves(world, 1));
+        scene.kill_for(2, 600);
+        scene.wait(12_000, |world| serves(world, B));
+    }
+}
+
 /// Restarts A by SIGTERM, after the nodes have detected these cuts.
 fn restart_during(cuts: &[(usize, usize)]) -> Scene {
     let mut scene = Scene::of(Setup { timeout_ms: 3000, ..Setup::of(Files::Aof) }, 1);

@@ -77,6 +77,11 @@ impl Election {
         matches!(self.phase, Phase::Asked { .. })
     }
 
+    /// Is the reason for this election that the master is marked `fail`?
+    pub(super) fn follows_failure(&self) -> bool {
+        self.reason == Some(Reason::Failed)
+    }
+
     /// Is this an automatic election before the node timeout?
     pub(super) fn is_early(&self) -> bool {
         matches!(self.reason, Some(Reason::Exited | Reason::Yielded))

@@ -170,6 +170,10 @@ impl Cluster {
     /// Handles a FAIL message: the sender has seen a majority of failure reports.
     pub(super) fn handle_fail(&mut self, reporter: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
+        // `must_replace` needs this report, which the sender's gossip may bring too late.
+        if self.election.follows_failure() && self.nodes.myself().master == Some(key) {
+            self.handle_report(reporter, key, NodeFlags::FAIL);
+        }
         let Some(node) = self.nodes.get(key) else { return };
         let Some(reporter) = self.nodes.get(reporter) else { return };
         // A voter that has just confirmed a master's slots must not vote against that master on an older report. This
@@ -202,6 +206,9 @@ impl Cluster {
     /// Clears a node's failure flags after it has answered. A master with slots keeps `fail` for two node timeouts, or
     /// for at most `REFUSED_UNDO_US` if it has restarted.
     pub(super) fn clear_failure(&mut self, key: NodeKey) {
+        if self.must_replace(key) {
+            return;
+        }
         let now = self.now.mono;
         let timeout_us = self.settings.node_timeout_us().saturating_mul(2);
         let Some(node) = self.nodes.get_mut(key) else { return };
@@ -227,6 +234,13 @@ impl Cluster {
         node.flags = node.flags.without(NodeFlags::PFAIL.or(NodeFlags::FAIL));
         node.is_refusing = false;
         self.mark_changed(SaveNeed::Lazy);
+    }
+
+    /// Is this replica in an election to replace that node, which a majority of the voters still reports as failing?
+    /// The voters do not repeat their FAIL message, so no election would follow if this replica cleared the flag.
+    fn must_replace(&mut self, key: NodeKey) -> bool {
+        let is_candidate = self.nodes.myself().master == Some(key) && self.election.follows_failure();
+        is_candidate && self.failure_reports(key) >= self.nodes.quorum()
     }
 }
 
