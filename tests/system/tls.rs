@@ -2,6 +2,7 @@
 
 mod chains;
 mod legacy;
+mod sessions;
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -132,6 +133,11 @@ impl<'a> Client<'a> {
     }
 
     fn connect_on(&self, stream: TcpStream) -> Connection {
+        Connection::new(self.config(), stream)
+    }
+
+    /// Connections that share a configuration resume its sessions.
+    fn config(&self) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.certificate.clone()).expect("a root");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -142,9 +148,7 @@ impl<'a> Client<'a> {
             None => builder.with_no_client_auth(),
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone()))),
         };
-        let name = ServerName::try_from("localhost").expect("a name");
-        let session = ClientConnection::new(Arc::new(config), name).expect("a session");
-        Connection(BufReader::new(StreamOwned::new(session, stream)))
+        Arc::new(config)
     }
 }
 
@@ -152,6 +156,12 @@ impl<'a> Client<'a> {
 struct Connection(BufReader<StreamOwned<ClientConnection, TcpStream>>);
 
 impl Connection {
+    fn new(config: Arc<ClientConfig>, stream: TcpStream) -> Connection {
+        let name = ServerName::try_from("localhost").expect("a name");
+        let session = ClientConnection::new(config, name).expect("a session");
+        Connection(BufReader::new(StreamOwned::new(session, stream)))
+    }
+
     fn try_ask(&mut self, request: &str) -> std::io::Result<String> {
         self.0.get_mut().write_all(format!("{request}\r\n").as_bytes())?;
         self.line()

@@ -20,6 +20,7 @@ use crate::resp::Output;
 use crate::storage::alloc;
 
 use super::pressure::Pressure;
+use super::tls_sessions::TLS_SESSION_BYTES;
 use super::{ClientId, Server};
 
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
@@ -105,6 +106,8 @@ pub struct Probe {
 #[derive(Clone, Copy, Debug)]
 pub struct Usage {
     accounts: [usize; Account::ALL.len()],
+    /// The part of `Account::Connections` that cached TLS sessions take.
+    tls_session_bytes: usize,
     /// The sum of all accounts.
     pub working: usize,
     /// Keys, values, their tables, indexes and leases, and the server's fixed structures.
@@ -211,8 +214,8 @@ impl Budget {
 
     /// The part of a budget of `bytes` that the other accounts leave for `account`.
     fn share_of(&self, account: Account, bytes: usize) -> usize {
-        // The replication backlog and the cache statistics are working memory, but come on top of the budget.
-        let total_bytes = bytes + self.backlog_bytes + self.cache_stats_bytes;
+        // The backlog, the cache statistics and TLS sessions are working memory, but come on top of the budget.
+        let total_bytes = bytes + self.backlog_bytes + self.cache_stats_bytes + self.usage.tls_session_bytes;
         let used_by_others = self.usage.working - self.usage.bytes_of(account);
         total_bytes.saturating_sub(used_by_others)
     }
@@ -244,7 +247,8 @@ impl Server {
             add(Account::SlotMigration, self.slot_moves.memory_bytes() + self.migrations.memory_bytes());
         }
         let tables = self.tracking.memory_bytes() + self.pubsub.memory_bytes() + self.blocking.memory_bytes();
-        add(Account::Connections, clients.connection + tables);
+        let tls_session_bytes = TLS_SESSION_BYTES.load(Ordering::Relaxed);
+        add(Account::Connections, clients.connection + tables + tls_session_bytes);
         add(Account::ClientInput, clients.input);
         // The pool holds empty reply buffers for reuse.
         add(Account::ClientOutput, clients.replies + self.pooled_bytes);
@@ -254,7 +258,7 @@ impl Server {
         add(Account::Compression, self.keyspace.compression.memory_bytes());
         add(Account::Http, CONSOLE_BYTES.load(Ordering::Relaxed));
         let working = accounts.iter().sum();
-        Usage { accounts, working, data: alloc::used_memory().saturating_sub(working) }
+        Usage { accounts, tls_session_bytes, working, data: alloc::used_memory().saturating_sub(working) }
     }
 
     /// Measures the memory, and computes its limits.
@@ -263,7 +267,8 @@ impl Server {
         // The backlog is the part of the replication log's memory that `repl-backlog-size` covers.
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
         let cache_stats_bytes = usage.bytes_of(Account::CacheStats);
-        let process_bytes = self.memory.pressure.headroom_beside(usage.data + backlog_bytes + cache_stats_bytes);
+        let unbudgeted_bytes = backlog_bytes + cache_stats_bytes + usage.tls_session_bytes;
+        let process_bytes = self.memory.pressure.headroom_beside(usage.data + unbudgeted_bytes);
         // The statistics come on top of the budget only as far as the process has memory beyond the minimum budget.
         let cache_stats_bytes = cache_stats_bytes.min(process_bytes.saturating_sub(BUDGET_MIN));
         // The budget is `working-memory` plus the unused part of the data's limit, as far as the process can hold it.
@@ -339,7 +344,8 @@ impl Server {
         // their keys are deleted, so no more is counted than the account holds.
         let charged_bytes = usage.bytes_of(Account::ClientOutput) - paused.replies;
         let reply_bytes = buffer_bytes.max(unread_bytes).min(charged_bytes);
-        all.unfinished + reply_bytes + usage.bytes_of(Account::Pushes) + usage.bytes_of(Account::Connections)
+        let connection_bytes = usage.bytes_of(Account::Connections) - usage.tls_session_bytes;
+        all.unfinished + reply_bytes + usage.bytes_of(Account::Pushes) + connection_bytes
     }
 
     /// Derives the limits from the configuration and the host's limit. If `maxmemory` was given as a percentage, this

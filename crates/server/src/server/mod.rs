@@ -30,6 +30,7 @@ pub mod slot_migration;
 pub mod slot_transfer;
 pub mod sync_replication;
 pub mod table;
+pub(crate) mod tls_sessions;
 pub mod workers;
 
 pub use client::blocking::{Block, Blocking, ReplicaWait, SlotChange, TimeoutReply};

@@ -92,6 +92,9 @@ pub(super) struct MainLoop {
     handshakes: handshakes::Handshakes,
     watermarks: Watermarks,
     reload: Reload,
+    tls_sessions: Vec<Arc<tls::SessionCache>>,
+    /// When `trim_caches` is next due, on the monotonic clock.
+    trim_at_us: u64,
     signals: UnixStream,
     freeing: Freeing,
     /// The read buffer for links, allocated on first use.
@@ -148,6 +151,8 @@ impl MainLoop {
             handshakes: Default::default(),
             watermarks: Watermarks::default(),
             reload: Reload::default(),
+            tls_sessions: Vec::new(),
+            trim_at_us: 0,
             signals,
             freeing,
             read_buffer: Vec::new(),
@@ -302,6 +307,9 @@ impl MainLoop {
         self.abort_timed_out_connects(start.mono.0);
         self.expire_watermarks(start.mono.0);
         self.reload_tls(start.mono.0);
+        if start.mono.0 >= self.trim_at_us {
+            self.trim_caches(start.mono.0);
+        }
         if self.node.server.cluster.is_some() {
             self.apply_bus_policy(start.mono.0);
         }
@@ -371,6 +379,7 @@ impl MainLoop {
             self.tls_client = Some(made.client);
             self.tls_bus = Some(made.bus);
             self.tls_http = Some(made.http);
+            replace_session_caches(&mut self.tls_sessions, made.session_caches);
             self.node.server.certificates = made.certificates;
             self.reload.times = made.times;
         }
@@ -386,6 +395,16 @@ impl MainLoop {
             }
         }
         self.unaccepted = true;
+    }
+
+    /// Frees the expired or unused content of the caches that belong to the process.
+    #[cold]
+    fn trim_caches(&mut self, now_us: u64) {
+        const INTERVAL_US: u64 = 250_000;
+        self.trim_at_us = now_us + INTERVAL_US;
+        for cache in &self.tls_sessions {
+            cache.maintain(russet_server::internal::tls_session_bytes_max(&self.node.server));
+        }
     }
 
     /// Reads the TLS files again if `tls-auto-reload-interval` has passed and the files have changed.
@@ -407,6 +426,7 @@ impl MainLoop {
                 self.tls_client = Some(made.client);
                 self.tls_bus = Some(made.bus);
                 self.tls_http = Some(made.http);
+                replace_session_caches(&mut self.tls_sessions, made.session_caches);
                 self.node.server.certificates = made.certificates;
                 log::notice("TLS files changed; reloaded them.");
             }
@@ -459,6 +479,13 @@ impl MainLoop {
         log::warning("Russet is now ready to exit, bye bye...");
         self.exit_code = Some(0);
     }
+}
+
+fn replace_session_caches(caches: &mut Vec<Arc<tls::SessionCache>>, new: Vec<Arc<tls::SessionCache>>) {
+    for cache in caches.iter() {
+        cache.close();
+    }
+    *caches = new;
 }
 
 /// When the TLS files were last checked, and their modification times then.

@@ -17,6 +17,7 @@ mod private_key;
 mod refusal;
 mod restrictions;
 mod session_cache;
+mod session_chain;
 pub(super) mod stream;
 mod trust;
 mod verifier;
@@ -40,7 +41,8 @@ use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::server::certificates::{Certificate, Certificates};
 
 use ciphers::{parse_protocols, tls12_suites, tls13_suites};
-use session_cache::SessionCache;
+pub(super) use session_cache::SessionCache;
+use session_chain::ChainCheck;
 use trust::{Source, Trusted};
 use verifier::{Peer, Verifier};
 
@@ -53,6 +55,12 @@ pub struct TlsSettings<'a> {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     trusted: Arc<Trusted>,
+}
+
+/// A configuration for incoming connections, and its session cache.
+struct Inbound {
+    config: Arc<ServerConfig>,
+    sessions: Option<Arc<SessionCache>>,
 }
 
 impl<'a> TlsSettings<'a> {
@@ -85,7 +93,8 @@ impl<'a> TlsSettings<'a> {
     /// # Errors
     /// A description of the problem, for the log.
     pub fn server(&self) -> Result<Arc<ServerConfig>, String> {
-        self.server_with(self.server_identity()?, self.config.tls_auth_clients)
+        let inbound = self.server_with(self.server_identity()?, self.config.tls_auth_clients)?;
+        Ok(inbound.config)
     }
 
     /// The configuration for connections to other servers: masters, nodes of the cluster, and servers that a sentinel
@@ -114,9 +123,12 @@ impl<'a> TlsSettings<'a> {
         if !self.config.tls_dh_params_file.is_empty() {
             log::warning("tls-dh-params-file has no effect: key exchange is by elliptic curves only.");
         }
+        let http = self.server_with(server.clone(), http_auth)?;
+        let server = self.server_with(server, self.config.tls_auth_clients)?;
         Ok(Configured {
-            http: self.server_with(server.clone(), http_auth)?,
-            server: self.server_with(server, self.config.tls_auth_clients)?,
+            http: http.config,
+            server: server.config,
+            session_caches: [http.sessions, server.sessions].into_iter().flatten().collect(),
             client: self.client_with(client, Peer::Server)?,
             bus,
             certificates,
@@ -208,11 +220,12 @@ impl<'a> TlsSettings<'a> {
     }
 
     /// The configuration for incoming connections. `auth_clients` decides whether clients need a certificate.
-    fn server_with(&self, identity: CertifiedKey, auth_clients: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
+    fn server_with(&self, identity: CertifiedKey, auth_clients: TlsAuthClients) -> Result<Inbound, String> {
         let config = self.config;
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?;
+        let mut chain_check = None;
         let builder = match auth_clients {
             TlsAuthClients::No => builder.with_no_client_auth(),
             asked => {
@@ -222,21 +235,27 @@ impl<'a> TlsSettings<'a> {
                 }
                 let peer = if asked == TlsAuthClients::Optional { Peer::OptionalClient } else { Peer::Client };
                 // The list of names is empty, because `tls-expected-peer-name` does not apply to clients.
-                let verifier = self.verifier(peer, Vec::new());
-                builder.with_client_cert_verifier(Arc::new(verifier))
+                let verifier = Arc::new(self.verifier(peer, Vec::new()));
+                let expiries = self.trusted.authorities().filter_map(|der| certificate::not_after(der));
+                let authorities_not_after = expiries.min().unwrap_or(i64::MAX);
+                chain_check = Some(ChainCheck { verifier: verifier.clone(), authorities_not_after });
+                builder.with_client_cert_verifier(verifier)
             }
         };
         let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         server.ignore_client_order = config.tls_prefer_server_ciphers;
+        let mut sessions = None;
         if config.tls_session_caching {
             let count_max = usize::try_from(config.tls_session_cache_size).unwrap_or(0);
             let timeout_seconds = u64::try_from(config.tls_session_cache_timeout).unwrap_or(0);
-            server.session_storage = Arc::new(SessionCache::new(count_max, Duration::from_secs(timeout_seconds)));
+            let cache = Arc::new(SessionCache::new(count_max, Duration::from_secs(timeout_seconds), chain_check));
+            server.session_storage = cache.clone();
+            sessions = Some(cache);
         } else {
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
         }
-        Ok(Arc::new(server))
+        Ok(Inbound { config: Arc::new(server), sessions })
     }
 }
 
@@ -263,6 +282,7 @@ pub(super) struct Configured {
     pub(super) client: Arc<ClientConfig>,
     pub(super) bus: Arc<ServerConfig>,
     pub(super) http: Arc<ServerConfig>,
+    pub(super) session_caches: Vec<Arc<SessionCache>>,
     pub(super) certificates: Certificates,
     pub(super) times: Vec<Option<SystemTime>>,
 }

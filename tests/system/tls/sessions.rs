@@ -1,0 +1,95 @@
+//! Session resumption, and the memory of the session cache.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rcgen::{CertificateParams, KeyPair};
+use rustls::{ClientConfig, HandshakeKind, version};
+
+use super::{Authority, Connection};
+use crate::info;
+use crate::server::Server;
+use crate::wait::wait_until;
+
+fn connect(config: &Arc<ClientConfig>, server: &Server) -> Connection {
+    let stream = server.connect();
+    stream.set_nodelay(true).expect("a socket");
+    Connection::new(config.clone(), stream)
+}
+
+fn resumes(config: &Arc<ClientConfig>, server: &Server, user: &str) -> bool {
+    let mut connection = connect(config, server);
+    assert_eq!(connection.ask("ACL WHOAMI"), user);
+    connection.0.get_ref().conn.handshake_kind() == Some(HandshakeKind::Resumed)
+}
+
+fn field(connection: &mut Connection, name: &str) -> u64 {
+    info::number(&connection.ask("INFO"), name)
+}
+
+#[test]
+fn a_session_keeps_its_user_and_ends_with_a_reload() {
+    let authority = Authority::new();
+    authority.sign("alice", "alice");
+    let server = authority.start(&["--tls-auth-clients-user", "CN"]);
+    let mut admin = authority.client().with("server").connect(&server);
+    assert_eq!(admin.ask("ACL SETUSER alice on +@all"), "+OK");
+    for version in [&version::TLS12, &version::TLS13] {
+        let config = authority.client().with("alice").speaking(version).config();
+        assert!(!resumes(&config, &server, "alice"));
+        assert!(resumes(&config, &server, "alice"));
+        assert_eq!(admin.ask("CONFIG SET tls-session-cache-size 100"), "+OK");
+        assert_eq!(admin.ask("PING"), "+PONG");
+        assert!(!resumes(&config, &server, "alice"));
+        assert_eq!(admin.ask("CONFIG SET tls-session-cache-size 200"), "+OK");
+        assert_eq!(admin.ask("PING"), "+PONG");
+    }
+}
+
+#[test]
+fn a_session_ends_with_its_certificate() {
+    let authority = Authority::new();
+    let server = authority.start(&[]);
+    let key = KeyPair::generate().expect("a key");
+    let mut params = CertificateParams::default();
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time after 1970");
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + now + Duration::from_secs(3);
+    let certificate = params.signed_by(&key, &authority.issuer).expect("a certificate");
+    std::fs::write(authority.path("brief.crt"), certificate.pem()).expect("a file");
+    std::fs::write(authority.path("brief.key"), key.serialize_pem()).expect("a file");
+    let configs =
+        [&version::TLS12, &version::TLS13].map(|version| authority.client().with("brief").speaking(version).config());
+    for config in &configs {
+        assert!(!resumes(config, &server, "default"));
+        assert!(resumes(config, &server, "default"));
+    }
+    for config in &configs {
+        wait_until("the certificate is refused", || connect(config, &server).try_ask("PING").is_err());
+    }
+}
+
+#[test]
+fn sessions_are_bounded_evict_nothing_and_expire_on_an_idle_server() {
+    let authority = Authority::new();
+    authority.sign("large", &"n".repeat(5000));
+    let server = authority.start(&[
+        "--working-memory",
+        "16mb",
+        "--tls-session-cache-timeout",
+        "3",
+        "--maxmemory-policy",
+        "allkeys-lru",
+    ]);
+    let mut admin = authority.client().with("server").connect(&server);
+    assert_eq!(admin.ask("SET key value"), "+OK");
+    let used = field(&mut admin, "used_memory");
+    let data = used - field(&mut admin, "mem_not_counted_for_evict");
+    assert_eq!(admin.ask(&format!("CONFIG SET maxmemory {}", data + 600_000)), "+OK");
+    for _ in 0..200 {
+        assert!(!resumes(&authority.client().with("large").config(), &server, "default"));
+    }
+    assert_eq!(admin.ask("SET other value"), "+OK");
+    assert_eq!(field(&mut admin, "evicted_keys"), 0);
+    assert!(field(&mut admin, "used_memory") < used + 3_000_000);
+    wait_until("the sessions are freed", || field(&mut admin, "used_memory") < used + 600_000);
+}
