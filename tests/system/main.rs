@@ -17,6 +17,7 @@ mod sentinel;
 mod tls;
 mod tools;
 mod upgrade;
+mod uptime;
 
 #[path = "../support/client.rs"]
 mod client;

@@ -751,6 +751,7 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
     // and a connected replica is dropped only in a run that began without any retained log.
     let had_retained_log = !cx.replication.places.is_empty();
     let is_spill_stuck = unspilled_bytes > STUCK_MAX / 2;
+    retention::release_former_replicas(cx);
     retention::cron(cx.replication, cx.config, now, is_spill_stuck);
     if unspilled_bytes > STUCK_MAX
         && !had_retained_log

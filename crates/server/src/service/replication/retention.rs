@@ -43,6 +43,28 @@ pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, repl
     }
 }
 
+/// On a replica whose link is up, releases the offsets retained for servers that will not replicate from it again.
+/// After a failover, these are its new master and the replicas that follow that master.
+pub(crate) fn release_former_replicas(cx: &mut ReplicationContext<'_>) {
+    let Some(master) = cx.replication.master.as_deref() else { return };
+    let Some(up_since) = master.up_since else { return };
+    if cx.replication.places.is_empty() || !master.is_up() {
+        return;
+    }
+    let master_name = format!("{}:{}", master.host, master.port);
+    // Outside a cluster, a replica may continue to follow this server, so it gets time to reconnect.
+    let grace_us = if cx.cluster.is_some() { 0 } else { cx.config.repl_timeout.max(0) as u64 * SECOND_US };
+    let is_grace_over = cx.now.mono.since(up_since) >= grace_us;
+    let failover_offset = cx.replication.second_repl_offset;
+    cx.replication.places.retain(|place| {
+        let Absent::Replica(name) = &place.absent else { return true };
+        let is_master = name.replace(['[', ']'], "") == master_name;
+        let left_before_failover = (place.offset.0 as i64) < failover_offset;
+        let follows_other_master = left_before_failover && is_grace_over;
+        !is_master && !follows_other_master
+    });
+}
+
 /// Releases retained offsets that have expired, or that would make the log exceed the limit. `is_stuck` means that the
 /// log kept for lagging replicas cannot be written to disk.
 pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime, is_stuck: bool) {
