@@ -32,10 +32,8 @@ fn slice_us(tenacity: i32) -> u64 {
     }
 }
 
-/// The interval between two checks of the fragmentation. `DEFRAG_BACKOFF_US` replaces it after a pass that moved almost
-/// nothing.
+/// The interval between two checks of the fragmentation.
 const DEFRAG_CHECK_US: u64 = 1_000_000;
-const DEFRAG_BACKOFF_US: u64 = 60_000_000;
 /// The lower bound of `defrag_ignored_bytes`. The allocator's partly used slabs waste about this much in any process.
 const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
 /// Defragmentation steps between two readings of the clock.
@@ -462,7 +460,14 @@ pub fn defragment(server: &mut Server) {
         if (server.stats.peak_memory as u64) < ignored_bytes {
             return;
         }
-        defrag.running_percent = defrag_percent(&server.config, ignored_bytes);
+        let stats = alloc::allocator_stats();
+        let progress = &mut server.ext_mut().defrag_progress;
+        progress.handle_measurement(wasted_bytes(&stats));
+        if progress.is_resting(MonoTime(now)) {
+            return;
+        }
+        let defrag = &mut server.keyspace.defrag;
+        defrag.running_percent = defrag_percent(&server.config, &stats, ignored_bytes);
         // `end_defrag_pass` subtracts these counts of moved and skipped allocations to judge the pass.
         defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
         defrag.since_us = now;
@@ -476,7 +481,8 @@ pub fn defragment(server: &mut Server) {
         // Measure the fragmentation again and raise the time share if needed: it may have grown considerably since this
         // pass began.
         defrag.look_at_us = now + DEFRAG_CHECK_US;
-        defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
+        let percent = defrag_percent(&server.config, &alloc::allocator_stats(), ignored_bytes);
+        defrag.running_percent = defrag.running_percent.max(percent);
     }
     let is_pass_complete = run_defrag_slice(server);
     if is_pass_complete || !server.config.activedefrag {
@@ -493,6 +499,7 @@ fn run_defrag_slice(server: &mut Server) -> bool {
         let is_pass_complete = server.keyspace.move_entries(DEFRAG_STEPS);
         let spent_us = server.host.mono_us() - start_us;
         if is_pass_complete || spent_us >= slice_us {
+            server.ext_mut().defrag_progress.handle_slice(spent_us);
             schedule_defrag_slice(server, spent_us);
             return is_pass_complete;
         }
@@ -510,8 +517,7 @@ fn schedule_defrag_slice(server: &mut Server, spent_us: u64) {
     defrag.next_at_us = server.now.mono.0 + period_us;
 }
 
-/// Ends a pass over the keys. Another follows if fragmentation is still high and this one moved over 1 % of the
-/// entries.
+/// Ends a pass over the keys. Another follows if fragmentation is still high, unless defragmentation must rest.
 fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
     let now = server.now.mono.0;
     let has_keys = server.keyspace.total_keys() > 0;
@@ -523,15 +529,19 @@ fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
     // A pass is fruitless if it has moved at most 1 % of the allocations that it visited.
     let visited = moved + stayed;
     let is_fruitless = moved * 100 <= visited;
-    defrag.running_percent =
-        if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
+    let stats = alloc::allocator_stats();
+    let is_enabled = server.config.activedefrag;
+    let progress = &mut server.ext_mut().defrag_progress;
+    // A pass that was aborted or had no keys does not show whether a later one can free memory.
+    if is_enabled && has_keys {
+        progress.handle_pass(MonoTime(now), wasted_bytes(&stats), is_fruitless);
+    }
+    let stops = is_fruitless || !is_enabled || progress.is_resting(MonoTime(now));
+    let defrag = &mut server.keyspace.defrag;
+    defrag.running_percent = if stops { 0 } else { defrag_percent(&server.config, &stats, ignored_bytes) };
     if defrag.running_percent == 0 {
         defrag.total_us += now - defrag.since_us;
-        // A pass that moved almost nothing postpones the next check. A pass over an empty keyspace does not, because it
-        // does not show whether later keys can be moved.
-        let delay_us = if is_fruitless && has_keys { DEFRAG_BACKOFF_US } else { DEFRAG_CHECK_US };
-        // Schedule the next check of the fragmentation.
-        defrag.look_at_us = now + delay_us;
+        defrag.look_at_us = now + DEFRAG_CHECK_US;
     }
 }
 
@@ -556,9 +566,8 @@ fn defrag_ignored_bytes(server: &Server) -> u64 {
 }
 
 /// The share of time to be spent on moving entries, in percent; zero if too little memory is wasted.
-fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
-    let stats = alloc::allocator_stats();
-    let wasted = stats.active.saturating_sub(stats.allocated);
+fn defrag_percent(config: &Config, stats: &alloc::AllocatorStats, ignored_bytes: u64) -> u32 {
+    let wasted = wasted_bytes(stats);
     let wasted_percent = wasted.saturating_mul(100) / stats.allocated.max(1);
     let lower = config.active_defrag_threshold_lower as usize;
     let upper = config.active_defrag_threshold_upper as usize;
@@ -572,6 +581,11 @@ fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
     let above_lower = (wasted_percent - lower).min(threshold_span);
     let increase = cycle_max.saturating_sub(cycle_min) * above_lower / threshold_span.max(1);
     (cycle_min + increase) as u32
+}
+
+/// The free memory within the pages that hold allocations.
+fn wasted_bytes(stats: &alloc::AllocatorStats) -> usize {
+    stats.active.saturating_sub(stats.allocated)
 }
 
 /// Was memory exhausted when the current request began? The result stays fixed while the request executes, so a

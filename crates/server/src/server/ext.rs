@@ -27,6 +27,7 @@ pub struct ServerExt {
     /// The input of the time budgets.
     pub overrun: Overrun,
     pub(crate) disk_stall: DiskStall,
+    pub(crate) defrag_progress: super::defrag_progress::DefragProgress,
     /// When a save point may next ask for the RDB file that another server has claimed.
     pub(crate) rdb_claim_at: MonoTime,
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.

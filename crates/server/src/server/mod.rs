@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod client;
 pub mod command;
 pub mod context;
+pub(crate) mod defrag_progress;
 pub(crate) mod disk_stall;
 pub(crate) mod exec_conditions;
 pub(crate) mod ext;
