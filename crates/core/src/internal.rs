@@ -15,7 +15,7 @@ pub use crate::resp::output::spill::{
 };
 pub use crate::storage::adoption::with_large_entry;
 pub use crate::storage::arena::{
-    Advice, advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
+    Advice, advance_decay, advise_data_arena, decay_idle_arenas, flush_thread_cache, keep_unused_pages, use_data_arena,
 };
 pub use crate::storage::headroom::Headroom;
 pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, widened};

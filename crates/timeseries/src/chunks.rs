@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::{Chunk, Encoding, Sample};
+use crate::{Chunk, Encoding, Relocator, Sample};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Chunks {
@@ -143,12 +143,25 @@ impl Chunks {
         count - self.count()
     }
 
-    /// The data of a chunk, unless a clone shares it.
-    pub fn unshared_data(&mut self, index: usize) -> Option<&mut Box<[u8]>> {
+    /// Defragments the list of chunks, unless a clone shares it.
+    pub fn relocate_list(&mut self, relocator: &mut impl Relocator) {
+        let Some(closed) = self.closed.as_mut().and_then(|closed| relocator.arc(closed)) else { return };
+        // Both conversions keep the allocation.
+        let mut list = Vec::from(std::mem::take(&mut closed.chunks));
+        relocator.vec(&mut list);
+        closed.chunks = list.into();
+    }
+
+    /// Defragments a chunk, unless a clone shares it.
+    pub fn relocate(&mut self, index: usize, relocator: &mut impl Relocator) {
         if index + 1 >= self.len() {
-            return Some(&mut self.open.data);
+            relocator.bytes(&mut self.open.data);
+            return;
         }
-        Some(&mut Arc::get_mut(&mut Arc::get_mut(self.closed.as_mut()?)?.chunks[index])?.data)
+        let Some(closed) = self.closed.as_mut().and_then(Arc::get_mut) else { return };
+        if let Some(chunk) = relocator.arc(&mut closed.chunks[index]) {
+            relocator.bytes(&mut chunk.data);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::{Error, Key};
+use crate::{Error, Key, Relocator};
 
 /// Up to this many pairs of a condition and a label are compared directly. Beyond it, the labels are sorted first.
 const PAIRS_COMPARED_MAX: usize = 1024;
@@ -30,6 +30,13 @@ struct Matcher {
 #[derive(Default)]
 pub struct LabelIndex(BTreeMap<Vec<u8>, BTreeSet<Key>>);
 
+/// One key under one term of the index.
+#[derive(Clone, Debug, Default)]
+pub struct IndexEntry {
+    term: Vec<u8>,
+    key: Key,
+}
+
 /// A position in the candidates for a filter. It stays valid when the index changes.
 pub struct LabelScan {
     /// The terms whose keys remain. The last one is being scanned.
@@ -44,6 +51,16 @@ impl Labels {
 
     pub(crate) fn heap_bytes(&self) -> usize {
         size_of_val(&*self.0) + self.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    }
+
+    pub(crate) fn relocate(&mut self, relocator: &mut impl Relocator) {
+        /// Bounds the time of a defragmentation step. Further labels stay in place.
+        const LABELS_MAX: usize = 256;
+        let Some(labels) = relocator.arc_slice(&mut self.0) else { return };
+        for [name, value] in labels.iter_mut().take(LABELS_MAX) {
+            relocator.bytes(name);
+            relocator.bytes(value);
+        }
     }
 
     /// The terms under which the index lists a series. The empty term lists all that have labels.
@@ -127,9 +144,56 @@ impl LabelIndex {
 
     pub fn remove(&mut self, key: &[u8], labels: &Labels) {
         for term in labels.terms() {
-            if self.0.get_mut(&term).is_some_and(|keys| keys.remove(key) && keys.is_empty()) {
-                self.0.remove(&term);
+            self.remove_entry(&term, key);
+        }
+    }
+
+    /// Defragments a part of the index. The nodes of its trees cannot be moved, so this removes some entries, beginning
+    /// at `first`, and inserts them again. It calls `after_removal` in between. Returns the next entry, if any.
+    pub fn reinsert(&mut self, first: &IndexEntry, after_removal: impl FnOnce()) -> Option<IndexEntry> {
+        const ENTRIES_MAX: usize = 512;
+        const TERM_BYTES_MAX: usize = 64 * 1024;
+        let mut entries = Vec::new();
+        let mut term_bytes = 0;
+        let mut next = None;
+        for entry in self.entries_from(first) {
+            if entries.len() == ENTRIES_MAX || term_bytes >= TERM_BYTES_MAX {
+                next = Some(entry);
+                break;
             }
+            term_bytes += entry.term.len();
+            entries.push(entry);
+        }
+        if entries.is_empty() {
+            return None;
+        }
+        for entry in &entries {
+            self.remove_entry(&entry.term, &entry.key);
+        }
+        after_removal();
+        // Ascending insertions leave the nodes half full, which could take more memory than before. A second round with
+        // every third entry fills them.
+        let (second_round, first_round): (Vec<_>, Vec<_>) =
+            entries.into_iter().enumerate().partition(|(index, _)| index % 3 == 0);
+        for (_, entry) in first_round.into_iter().chain(second_round) {
+            self.0.entry(entry.term).or_default().insert(entry.key);
+        }
+        next
+    }
+
+    fn entries_from(&self, first: &IndexEntry) -> impl Iterator<Item = IndexEntry> {
+        self.0.range::<Vec<u8>, _>(&first.term..).flat_map(move |(term, keys)| {
+            let start = if *term == first.term { Bound::Included(&first.key) } else { Bound::Unbounded };
+            let keys = keys.range::<Key, _>((start, Bound::Unbounded));
+            keys.map(move |key| IndexEntry { term: term.clone(), key: key.clone() })
+        })
+    }
+
+    fn remove_entry(&mut self, term: &[u8], key: &[u8]) {
+        let Some(keys) = self.0.get_mut(term) else { return };
+        keys.remove(key);
+        if keys.is_empty() {
+            self.0.remove(term);
         }
     }
 

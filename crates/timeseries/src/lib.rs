@@ -20,16 +20,18 @@ mod series;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 pub use aggregator::Aggregator;
 pub use chunk::{Chunk, Encoding};
-pub use labels::{Filter, LabelIndex, LabelScan, Labels};
+pub use labels::{Filter, IndexEntry, LabelIndex, LabelScan, Labels};
 pub use range::{Aggregation, Buckets, Query, Range, check_empty_buckets};
 pub use rows::{Merge, Rows};
 pub use rule::{Compaction, Rule};
 pub use series::{DuplicatePolicy, Options, Series};
 
 /// The name of a key.
-pub type Key = std::sync::Arc<[u8]>;
+pub type Key = Arc<[u8]>;
 
 /// A value at a time, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -46,4 +48,12 @@ pub enum Error {
     Text(&'static str),
     /// A whole error line, for the few that have no error code.
     Line(&'static str),
+}
+
+/// Moves allocations for defragmentation. An `Arc` is moved, and its value returned, only if it is not shared.
+pub trait Relocator {
+    fn bytes(&mut self, bytes: &mut Box<[u8]>);
+    fn vec<T>(&mut self, vec: &mut Vec<T>);
+    fn arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T>;
+    fn arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]>;
 }

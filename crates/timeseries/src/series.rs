@@ -1,7 +1,7 @@
 //! A time series: its options, samples, labels and rules.
 
 use crate::chunks::Chunks;
-use crate::{Chunk, Compaction, Encoding, Error, Key, Labels, Rule, Sample};
+use crate::{Chunk, Compaction, Encoding, Error, Key, Labels, Relocator, Rule, Sample};
 
 /// A clone shares the labels and all chunks but the last.
 #[derive(Clone, Debug)]
@@ -107,9 +107,23 @@ impl Series {
         size_of::<Series>() + self.key.len() + self.labels.heap_bytes() + rules + self.chunks.heap_bytes()
     }
 
-    /// The allocation of a chunk's samples, for defragmentation. None while a clone shares it.
-    pub fn unshared_data(&mut self, index: usize) -> Option<&mut Box<[u8]>> {
-        self.chunks.unshared_data(index)
+    /// Defragments everything but the chunks. The key stays in place if the label index shares it.
+    pub fn relocate_metadata(&mut self, relocator: &mut impl Relocator) {
+        relocator.arc_slice(&mut self.key);
+        if let Some(source) = &mut self.source {
+            relocator.arc_slice(source);
+        }
+        relocator.vec(&mut self.rules);
+        for rule in &mut self.rules {
+            relocator.arc_slice(&mut rule.destination);
+        }
+        self.labels.relocate(relocator);
+        self.chunks.relocate_list(relocator);
+    }
+
+    /// Defragments a chunk, unless a clone shares it.
+    pub fn relocate_chunk(&mut self, index: usize, relocator: &mut impl Relocator) {
+        self.chunks.relocate(index, relocator);
     }
 
     /// The rule that leads to this key.

@@ -26,3 +26,23 @@ fn defragmentation_rests_without_a_gain_and_resumes_for_new_fragmentation() {
     fragment(&mut conn, 10_000, "SET", &"v".repeat(900));
     wait_until("it resumes", || conn.info("active_defrag_hits") > hits);
 }
+
+#[test]
+fn time_series_and_large_documents_are_moved() {
+    let members: Vec<String> = (0..200).map(|n| format!(r#""field{n}":"{n:020}""#)).collect();
+    let object = format!("{{{}}}", members.join(","));
+    let nested = format!(r#"$ [{},"{}"]"#, [object.as_str(); 8].join(","), "s".repeat(5000));
+    let series = "1 1 LABELS region europe kind temperature";
+    for (count, command, arguments) in [(30_000, "TS.ADD", series), (400, "JSON.SET", &nested)] {
+        let (_server, mut conn) = start(OPTIONS);
+        let wasted = |conn: &mut Conn| conn.info("allocator_frag_bytes");
+        fragment(&mut conn, count, command, arguments);
+        let digest = conn.ask_inline("DEBUG DIGEST");
+        let before = wasted(&mut conn);
+        conn.ask_inline("CONFIG SET activedefrag yes");
+        wait_until(&format!("half of {before} bytes are freed after {command}"), || wasted(&mut conn) < before / 2);
+        assert_eq!(conn.ask_inline("DEBUG DIGEST"), digest);
+        let indexed = conn.ask(&["TS.QUERYINDEX", "region=europe"]).texts().len();
+        assert_eq!(indexed, if command == "TS.ADD" { count / 5 } else { 0 });
+    }
+}

@@ -49,6 +49,12 @@ pub fn keep_unused_pages(keeps: bool) {
     }
 }
 
+/// Returns the free regions that this thread has cached to their runs, so that its next allocations fill old runs.
+pub fn flush_thread_cache() {
+    // SAFETY: the control has no value.
+    unsafe { control::<()>(c"thread.tcache.flush", null_mut(), null_mut()) };
+}
+
 /// Advances the arena's decay, which wakes the background thread if it would sleep for too long.
 pub fn advance_decay() {
     // SAFETY: the control has no value.

@@ -26,6 +26,12 @@ pub trait ModuleValue: Any + Send + Sync {
     /// Defragments a few tens of KiB of the value, starting at `cursor`. Returns the next cursor, or None at the end.
     fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace>;
 
+    /// The function that defragments the box of this value, which `defragment` cannot reach. None leaves it in place.
+    #[allow(clippy::type_complexity, reason = "an alias would be another public item")]
+    fn box_mover(&self) -> Option<fn(&mut Mover, &mut Box<dyn ModuleValue>)> {
+        None
+    }
+
     /// Passes the parts of each element to `visit`, for DEBUG DIGEST. The order of parts matters, that of elements does not.
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]]));
 

@@ -8,10 +8,13 @@
 //! Deliberately absent: time, and table traversal (`table::defrag`).
 
 use std::alloc::Layout;
+use std::any::Any;
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use super::alloc::{self, Run, runs_of};
+use super::module::ModuleValue;
 
 /// Allocations stay in a run whose utilization exceeds this percentage.
 const FULL_PERCENT: usize = 90;
@@ -97,7 +100,7 @@ impl Mover {
     }
 
     /// Moves the memory of a vector.
-    pub(super) fn relocate_vec<T>(&mut self, vec: &mut Vec<T>) {
+    pub(crate) fn relocate_vec<T>(&mut self, vec: &mut Vec<T>) {
         const { assert!(size_of::<T>() > 0 && align_of::<T>() <= 8) };
         if vec.capacity() == 0 {
             return;
@@ -119,6 +122,71 @@ impl Mover {
         let mut vec = std::mem::take(slice).into_vec();
         self.relocate_vec(&mut vec);
         *slice = vec.into_boxed_slice();
+    }
+
+    /// Moves the box of a module value, if that is a `T`.
+    pub(crate) fn relocate_module<T: ModuleValue>(&mut self, boxed: &mut Box<dyn ModuleValue>) {
+        let value: &dyn Any = &**boxed;
+        if !value.is::<T>() {
+            return;
+        }
+        let owner = std::ptr::from_mut(boxed);
+        // SAFETY: the value is a `T`. Its box is read out and written back, and nothing in between can fail.
+        unsafe {
+            let mut typed = Box::from_raw(Box::into_raw(owner.read()).cast::<T>());
+            self.relocate_box(&mut typed);
+            owner.write(typed);
+        }
+    }
+
+    /// Moves the value of an `Arc`, and returns mutable access to it. None if it is shared.
+    pub(crate) fn relocate_arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
+        const { assert!(align_of::<T>() <= align_of::<usize>()) };
+        Arc::get_mut(arc)?;
+        let owner = std::ptr::from_mut(arc);
+        // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
+        unsafe {
+            let old = Arc::into_raw(owner.read());
+            let new = self.relocate_counted(old.cast(), size_of::<T>());
+            owner.write(Arc::from_raw(new.cast::<T>()));
+        }
+        Arc::get_mut(arc)
+    }
+
+    /// Like `relocate_arc`, for a slice.
+    pub(crate) fn relocate_arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]> {
+        const { assert!(align_of::<T>() <= align_of::<usize>()) };
+        let len = Arc::get_mut(arc)?.len();
+        if len == 0 {
+            // An empty slice may be a static instead of an allocation.
+            return None;
+        }
+        let owner = std::ptr::from_mut(arc);
+        // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
+        unsafe {
+            let old = Arc::into_raw(owner.read());
+            let new = self.relocate_counted(old.cast(), len * size_of::<T>());
+            owner.write(Arc::from_raw(std::ptr::slice_from_raw_parts(new.cast::<T>(), len)));
+        }
+        Arc::get_mut(arc)
+    }
+
+    /// Moves the allocation of an `Arc`, and returns the current address of its value. Cloning the value instead would
+    /// allocate from the thread's cache, which holds regions of the sparse runs.
+    ///
+    /// # Safety
+    /// `value` must come from `Arc::into_raw` of a unique `Arc`, whose value has `bytes` bytes and at most the
+    /// alignment of a word.
+    unsafe fn relocate_counted(&mut self, value: *const u8, bytes: usize) -> *const u8 {
+        const COUNTS_BYTES: usize = 2 * size_of::<usize>();
+        // SAFETY: std allocates a `repr(C)` struct of two counts and the value. It does not promise that layout, so a
+        // test below checks it.
+        unsafe {
+            let layout = Layout::from_size_align_unchecked(COUNTS_BYTES + bytes, align_of::<usize>()).pad_to_align();
+            let old = NonNull::new_unchecked(value.cast_mut()).sub(COUNTS_BYTES);
+            let new = self.relocate(old, layout);
+            new.add(COUNTS_BYTES).as_ptr()
+        }
     }
 
     /// Moves a boxed value. Nothing in it may point to itself.
@@ -198,6 +266,20 @@ mod tests {
     use crate::storage::stream::{ConsumerGroup, NodeLimits as StreamLimits, Stream, StreamId};
     use crate::storage::zset::Zset;
     use crate::storage::{Object, Shared};
+
+    #[test]
+    fn an_arc_is_moved_with_its_counts_unless_it_is_shared() {
+        let mut mover = Mover::of_everything();
+        let balance = alloc::thread_balance();
+        let mut arc: Arc<[u8]> = Arc::from([7; 48]);
+        assert!(cfg!(miri) || alloc::thread_balance() - balance == 64, "the counts take two words");
+        let clone = arc.clone();
+        assert!(mover.relocate_arc_slice(&mut arc).is_none());
+        drop(clone);
+        assert_eq!(mover.relocate_arc_slice(&mut arc).unwrap(), [7; 48]);
+        assert_eq!(mover.relocate_arc(&mut Arc::new(5_u8)), Some(&mut 5));
+        assert_eq!(mover.moved, 2);
+    }
 
     fn number_of_steps(object: &mut Object, mover: &mut Mover) -> usize {
         let (mut place, mut steps) = (Some(NodePlace::default()), 0);

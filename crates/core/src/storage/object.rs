@@ -87,7 +87,14 @@ impl Object {
                 }
                 array.move_nodes(place, mover)
             }
-            Object::Module(value) => value.defragment(place, mover),
+            Object::Module(value) => {
+                if place == NodePlace::default()
+                    && let Some(move_box) = value.box_mover()
+                {
+                    move_box(mover, value);
+                }
+                value.defragment(place, mover)
+            }
         }
     }
 

@@ -202,6 +202,10 @@ impl ModuleValue for Suggestions {
         cursor.after(None, pages.len() as u32)
     }
 
+    fn box_mover(&self) -> Option<fn(&mut Mover, &mut Box<dyn ModuleValue>)> {
+        Some(Mover::relocate_module::<Self>)
+    }
+
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]])) {
         for entry in self.iter() {
             visit(&[entry.text(), &entry.weight.to_le_bytes(), entry.payload()]);

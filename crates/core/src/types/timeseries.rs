@@ -1,6 +1,8 @@
 //! Makes the `Series` of `russet-timeseries` a value type.
 
-use russet_timeseries::{Series, rdb};
+use std::sync::Arc;
+
+use russet_timeseries::{Relocator, Series, rdb};
 
 use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
 use crate::storage::mover::{Mover, NodePlace};
@@ -46,12 +48,17 @@ impl ModuleValue for Series {
     fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let first = cursor.tree as usize * DEFRAGMENTED_CHUNKS;
         let count = self.chunks().len();
+        if first == 0 {
+            self.relocate_metadata(&mut SeriesMover(mover));
+        }
         for index in first..count.min(first + DEFRAGMENTED_CHUNKS) {
-            if let Some(data) = self.unshared_data(index) {
-                mover.relocate_slice(data);
-            }
+            self.relocate_chunk(index, &mut SeriesMover(mover));
         }
         cursor.after(None, count.div_ceil(DEFRAGMENTED_CHUNKS) as u32)
+    }
+
+    fn box_mover(&self) -> Option<fn(&mut Mover, &mut Box<dyn ModuleValue>)> {
+        Some(Mover::relocate_module::<Self>)
     }
 
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]])) {
@@ -60,6 +67,26 @@ impl ModuleValue for Series {
 
     fn save(&self, out: &mut dyn FieldWriter) {
         rdb::save(self, &mut Writer(out));
+    }
+}
+
+struct SeriesMover<'a>(&'a mut Mover);
+
+impl Relocator for SeriesMover<'_> {
+    fn bytes(&mut self, bytes: &mut Box<[u8]>) {
+        self.0.relocate_slice(bytes);
+    }
+
+    fn vec<T>(&mut self, vec: &mut Vec<T>) {
+        self.0.relocate_vec(vec);
+    }
+
+    fn arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
+        self.0.relocate_arc(arc)
+    }
+
+    fn arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]> {
+        self.0.relocate_arc_slice(arc)
     }
 }
 

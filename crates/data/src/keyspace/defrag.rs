@@ -3,6 +3,8 @@
 //!
 //! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::memory`).
 
+use russet_timeseries::IndexEntry;
+
 use crate::storage::mover::Mover;
 use crate::storage::table::defrag::Unfinished;
 
@@ -20,6 +22,8 @@ pub struct Defrag {
     /// The partly defragmented large values of the last bucket, and their database.
     unfinished: Vec<Unfinished>,
     unfinished_db: usize,
+    /// The cursor in the label index of `unfinished_db`, which follows its table.
+    next_label: Option<IndexEntry>,
     /// The percentage of time that defragmentation may use; zero while it is inactive.
     pub running_percent: u32,
     /// When the next slice of time begins, on the monotonic clock.
@@ -37,7 +41,7 @@ impl Keyspace {
     /// Runs up to `steps` steps, each over one bucket or a few nodes of a large value. Stops early after moving
     /// `CALL_BYTES`. Returns true after the last database; the next call then starts at the first.
     pub fn move_entries(&mut self, steps: usize) -> bool {
-        let Defrag { mover, db, cursor, unfinished, unfinished_db, .. } = &mut self.defrag;
+        let Defrag { mover, db, cursor, unfinished, unfinished_db, next_label, .. } = &mut self.defrag;
         let bytes_max = mover.moved_bytes + CALL_BYTES;
         for _ in 0..steps {
             if mover.moved_bytes >= bytes_max {
@@ -47,6 +51,11 @@ impl Keyspace {
                 unfinished.extend(self.dbs[*unfinished_db].move_nodes(value, mover));
                 continue;
             }
+            if let Some(first) = next_label.take() {
+                *next_label = self.dbs[*unfinished_db].move_labels(&first);
+                // This step is long enough for the caller to check the clock.
+                return false;
+            }
             let Some(state) = self.dbs.get_mut(*db) else {
                 *db = 0;
                 return true;
@@ -55,6 +64,9 @@ impl Keyspace {
             *cursor = if state.table().is_empty() { 0 } else { state.move_entries(*cursor, mover, unfinished) };
             if *cursor == 0 {
                 *db += 1;
+                if state.series_and_suggestions().count > 0 {
+                    *next_label = Some(IndexEntry::default());
+                }
             }
         }
         false

@@ -5,6 +5,9 @@
 //! Deliberately absent: events, the snapshot (`Db` and `Keyspace` announce a change before they make it), freeing removed
 //! entries.
 
+use russet_core::internal::flush_thread_cache;
+use russet_timeseries::IndexEntry;
+
 use super::labels::SeriesAndSuggestions;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
@@ -234,6 +237,11 @@ impl DbState {
     /// or None if it is finished.
     pub(super) fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         self.table.move_nodes(unfinished, mover)
+    }
+
+    /// Defragments a part of the label index. Returns the entry to resume from, or None if it is finished.
+    pub(super) fn move_labels(&mut self, first: &IndexEntry) -> Option<IndexEntry> {
+        self.indexes.series_and_suggestions.labels.reinsert(first, flush_thread_cache)
     }
 
     /// An empty database for imported keys that will later be merged into `other`.

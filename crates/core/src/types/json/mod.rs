@@ -16,6 +16,7 @@
 
 mod builder;
 mod cbor;
+mod defrag;
 mod document;
 mod format;
 pub mod limits;
@@ -72,12 +73,12 @@ impl ModuleValue for Document {
         self.size() / (packed::BYTES_MAX / 2)
     }
 
-    /// The nodes of a large document are not defragmented.
-    fn defragment(&mut self, _: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
-        if let document::Node::Packed(bytes) = &mut self.0 {
-            mover.relocate_slice(bytes);
-        }
-        None
+    fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
+        defrag::step(self, cursor, mover)
+    }
+
+    fn box_mover(&self) -> Option<fn(&mut Mover, &mut Box<dyn ModuleValue>)> {
+        Some(Mover::relocate_module::<Self>)
     }
 
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]])) {

@@ -23,9 +23,9 @@ type ItemRef<'a> = (&'a [u8], Value<'a>);
 #[derive(Clone)]
 pub(super) struct Tree {
     kind: Kind,
-    items: Branch,
+    pub(super) items: Branch,
     /// The index of an object's member names. It is empty for an array.
-    names: Branch,
+    pub(super) names: Branch,
 }
 
 /// All leaves below a branch are at the same depth, and none is empty.
@@ -33,7 +33,7 @@ pub(super) struct Tree {
 pub(super) struct Branch {
     len: usize,
     size: usize,
-    children: Vec<Child>,
+    pub(super) children: Vec<Child>,
 }
 
 #[derive(Clone)]
@@ -282,7 +282,7 @@ impl Child {
         }
     }
 
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         ARC_BYTES
             + match self {
                 Child::Run { items, .. } => items.len(),
