@@ -90,6 +90,7 @@ russet_core::workspace_methods! {
         fn take_expired_members(self: &mut Self) -> Vec<bool>;
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
         fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
+        fn is_searching_for_victim(self: &Self) -> bool;
         fn expired_share(self: &Self) -> f64;
         fn spare_last_writes(self: &mut Self);
         fn polled_next_due(self: &Self) -> Option<i64>;

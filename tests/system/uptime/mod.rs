@@ -1,5 +1,6 @@
 //! An old server is as good as a new one: tables shrink when their content is gone, and background jobs rest.
 
+mod blessed;
 mod defrag;
 mod failover;
 

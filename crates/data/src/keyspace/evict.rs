@@ -22,6 +22,8 @@ pub(super) const VICTIMS_PER_BATCH: usize = 4;
 const RARITY_MAX: usize = 16;
 /// The number of batches that are sampled if nearly all keys are blessed. It bounds the time of an eviction.
 const BLESSED_BATCHES_MAX: usize = 128;
+/// The number of keys and buckets that one step of the search among blessed keys visits.
+const SEARCH_VISITS_MAX: usize = 16 * 1024;
 
 /// The bits of an LFU score that are random in a sample. Most keys have the same counter, and without them the first
 /// keys of each batch would be the victims, which favors the sparse parts of a table.
@@ -78,6 +80,10 @@ pub struct Pool {
     /// The last sampling position, as a fraction of 2^64.
     fraction: u64,
     pub(super) spared: Spared,
+    /// The cursor of the search among blessed keys, for each database.
+    search_cursors: Vec<u64>,
+    /// Whether the last eviction stopped that search before it had found a victim.
+    is_search_unfinished: bool,
     /// The victim's key, in a reused buffer.
     key: Vec<u8>,
 }
@@ -102,14 +108,19 @@ impl Pool {
         table.place_at(self.fraction)
     }
 
-    /// Searches whole batches of a table for an evictable key that is not spared, because single samples miss it if
-    /// nearly all keys are blessed. Stores the key with `hold_key`, and returns whether one was found.
-    fn hold_victim_among_blessed(&mut self, table: &Table, volatile_only: bool) -> bool {
-        const BATCH_KEYS: usize = 64;
-        for _ in 0..BLESSED_BATCHES_MAX {
+    /// Scans a part of a table for an evictable key that is not spared, because samples miss it if nearly all keys are
+    /// blessed. Each call continues the previous scan, so every such key is found eventually. Stores the key with
+    /// `hold_key`, and returns whether one was found.
+    fn hold_victim_among_blessed(&mut self, db: usize, table: &Table, volatile_only: bool) -> bool {
+        if self.search_cursors.len() <= db {
+            self.search_cursors.resize(db + 1, 0);
+        }
+        let mut visits = 0;
+        let mut has_wrapped = false;
+        while visits < SEARCH_VISITS_MAX {
             let mut is_found = false;
-            let position = self.next_place(table);
-            table.sample_batch(position, BATCH_KEYS, |_, entry| {
+            let next = table.scan(self.search_cursors[db], |entry| {
+                visits += 1;
                 if is_evictable(entry, volatile_only) && !self.spared.contains(|| table.hash(entry.key())) {
                     self.hold_key(entry.key());
                     is_found = true;
@@ -118,7 +129,15 @@ impl Pool {
             if is_found {
                 return true;
             }
+            visits += 1;
+            self.search_cursors[db] = next;
+            let has_seen_all = next == 0 && has_wrapped;
+            if has_seen_all {
+                return false;
+            }
+            has_wrapped |= next == 0;
         }
+        self.is_search_unfinished = true;
         false
     }
 
@@ -212,6 +231,7 @@ fn is_evictable(entry: EntryRef<'_>, volatile_only: bool) -> bool {
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
     pub(crate) fn evict_key(&mut self, policy: EvictionPolicy) -> bool {
+        self.evict_pool.is_search_unfinished = false;
         let mut is_evicted = self.evict_unspared(policy);
         if !is_evicted {
             // The spared keys are the last resort.
@@ -223,6 +243,11 @@ impl Keyspace {
         // An eviction changes a key too, but must not count as a write whose key is to be spared.
         self.evict_pool.spared.skip_changes();
         is_evicted
+    }
+
+    /// After `evict_key` has failed: is there an evictable key, which a later call will find?
+    pub(crate) fn is_searching_for_victim(&self) -> bool {
+        self.evict_pool.is_search_unfinished
     }
 
     /// Until `end_sparing`, the keys that the last writing request changed are evicted only if no others can be.
@@ -355,7 +380,8 @@ impl Keyspace {
                 return self.evict_chosen(index);
             }
             if db.blessed(volatile_only) > 0 {
-                let is_found = self.evict_pool.hold_victim_among_blessed(db.table(), volatile_only);
+                let is_found =
+                    self.evict_pool.hold_victim_among_blessed(usize::from(index.0), db.table(), volatile_only);
                 if is_found {
                     return self.evict_chosen(index);
                 }

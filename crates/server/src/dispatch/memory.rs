@@ -53,6 +53,9 @@ const PURGE_KEYS_MIN: u32 = 16;
 /// that, its own records are evicted.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
+/// During a search for evictable keys, the data may exceed their limit by `1 / SEARCH_EXCESS_DIVISOR`.
+const SEARCH_EXCESS_DIVISOR: usize = 8;
+
 /// A request that adds this many bytes to a full cache causes so many evictions that its own keys could be among the
 /// victims. Those keys are therefore spared.
 const SPARED_BYTES_MIN: usize = 4096;
@@ -271,6 +274,9 @@ impl EvictionRun {
             }
             let has_evicted = evict_one(&mut server.keyspace, self.policy, self.limit);
             if !has_evicted {
+                if self.awaits_search(&server.keyspace) {
+                    return Room::Coming;
+                }
                 return result_without_victims(server, self.used.data, self.limit);
             }
             // Deliver the effects that the eviction has queued, as after a command.
@@ -283,6 +289,13 @@ impl EvictionRun {
             self.used = count(server, self.request_bytes);
         }
         Room::Enough
+    }
+
+    /// May writes continue while later runs search for the few evictable keys among blessed ones?
+    fn awaits_search(&self, keyspace: &Keyspace) -> bool {
+        let is_searching = self.policy.is_some() && keyspace.is_searching_for_victim();
+        let excess_bytes = self.used.data.saturating_sub(self.limit);
+        is_searching && excess_bytes <= self.limit / SEARCH_EXCESS_DIVISOR
     }
 
     /// Has this run freed as much as was added since the previous run stopped above the limit?
