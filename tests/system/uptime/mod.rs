@@ -3,6 +3,7 @@
 mod blessed;
 mod defrag;
 mod failover;
+mod scripts;
 
 use crate::client::{Conn, Reply};
 use crate::server::Server;

@@ -3,6 +3,7 @@
 //! The driver may then do anything, for any time, except start another script. The engine never calls back into the
 //! server, so no command is nested in a script: a long script simply stays suspended while the event loop runs.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -495,9 +496,9 @@ fn live(
                         end = engine.adopt.call(slots).map_or_else(|error| failed(&lua, error), |()| End::Done);
                         Request::Continue
                     }
-                    Request::Run(run) => {
+                    Request::Run(mut run) => {
                         begin(&lua, &mode, &watcher);
-                        end = run_script(&lua, &mode, &engine, &run).unwrap_or_else(|error| failed(&lua, error));
+                        end = run_script(&lua, &mode, &engine, &mut run).unwrap_or_else(|error| failed(&lua, error));
                         end = killed_result(&mode, Some(&run.id)).unwrap_or(end);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
                         Request::Continue
@@ -743,11 +744,19 @@ fn compile(lua: &Lua, engine: &Parts, slot: Slot, code: &[u8], kind: Kind) -> Op
     }
 }
 
-fn run_script(lua: &Lua, mode: &SharedMode, engine: &Parts, run: &Run) -> mlua::Result<End> {
-    let given = lua_calls::Run { slot: run.slot.0, keys: &run.keys, args: &run.args };
+fn run_script(lua: &Lua, mode: &SharedMode, engine: &Parts, run: &mut Arc<Run>) -> mlua::Result<End> {
+    // Reading the count first spares a shared request the atomic write of `get_mut`.
+    let args = if Arc::strong_count(run) == 1
+        && let Some(unshared) = Arc::get_mut(run)
+    {
+        Cow::Owned(std::mem::take(&mut unshared.args))
+    } else {
+        Cow::Borrowed(&run.args)
+    };
+    let mut given = lua_calls::Invocation { slot: run.slot.0, keys: &run.keys, args };
     let is_resp3 = || mode.borrow().proto == Proto::Resp3;
     let list = |list: List<'_>| Some(End::Reply(convert::list_reply(&list, run.proto, is_resp3())?));
-    engine.runner.run(&given, list, |returned| {
+    engine.runner.invoke(&mut given, list, |returned| {
         let is_resp3 = is_resp3();
         match returned {
             Returned::Raised(value) => failure(&value, Some(&run.id)),

@@ -4,6 +4,8 @@
 //! `server.scripting.parked`, and the event loop continues. While a script is parked, most commands are refused, and
 //! the script runs for one time slice in each turn.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
 
 use crate::acl::Context;
@@ -15,7 +17,7 @@ use crate::config::Config;
 use crate::resp::output::SLICE_BYTES;
 use crate::resp::{CommandError, Output, Reply};
 use crate::scripting::ffi::machine::Exchange;
-use crate::scripting::{Call, End, Kind, Repeated, ScriptFlags, Sha, Shebang, Step, Words};
+use crate::scripting::{Call, End, Kind, Repeated, Run, ScriptFlags, Sha, Shebang, Step, Words};
 use crate::server::propagation::Listeners;
 use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
 use crate::server::{ClientFlags, ClientIndex, CommandId, Server, Stats, permission};
@@ -43,7 +45,7 @@ pub(super) enum RunOutcome {
 pub(super) fn run(
     server: &mut Server,
     index: ClientIndex,
-    request: Box<ScriptRequest>,
+    mut request: Box<ScriptRequest>,
     call: Option<(CallBefore, &[&[u8]])>,
 ) -> Result<RunOutcome, CommandError> {
     let is_out_of_memory = memory::is_exhausted(server);
@@ -67,7 +69,7 @@ pub(super) fn run(
     let client = client.id;
     let first_key = if server.cluster.is_some() { request.run.keys.iter().next() } else { None };
     let slot = first_key.map(|key| server.keyspace.slot_in(before.db, key));
-    let step = engine.start(request.run.clone());
+    let step = engine.start(run_for_engine(&mut request.run));
     let is_read_only = request.by_read_only || request.flags.is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES));
     let may_park = call.is_some();
     let mut running = Running {
@@ -100,6 +102,19 @@ pub(super) fn run(
     running.call = call.map(|(call, argv)| CallBefore { argv: owned(argv), ..call });
     server.scripting.parked = Some(Box::new(running));
     Ok(RunOutcome::Parked)
+}
+
+/// The engine's reference to a request. Large arguments are moved out of `run`, so that the engine can free them before
+/// the script copies them again.
+fn run_for_engine(run: &mut Arc<Run>) -> Arc<Run> {
+    const MOVED_BYTES_MIN: usize = 64 * 1024;
+    if run.args.total_bytes() >= MOVED_BYTES_MIN
+        && let Some(run) = Arc::get_mut(run)
+    {
+        let args = std::mem::take(&mut run.args);
+        return Arc::new(Run { args, ..run.clone() });
+    }
+    run.clone()
 }
 
 fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {

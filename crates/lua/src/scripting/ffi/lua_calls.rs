@@ -4,6 +4,7 @@
 //! Caller errors, RESP3 replies and killed scripts fall back to `scripting`. A Lua error unwinds these frames by
 //! longjmp, so no frame in which one can be raised owns anything that needs dropping.
 
+use std::borrow::Cow;
 use std::ffi::{c_int, c_void};
 
 use mlua::{Function, Lua, Result, Table, Value, ffi};
@@ -246,6 +247,13 @@ pub struct Run<'a> {
     pub args: &'a Texts,
 }
 
+/// Like `Run`. Owned arguments are freed as soon as Lua has copied them.
+pub(crate) struct Invocation<'a> {
+    pub(crate) slot: u32,
+    pub(crate) keys: &'a Texts,
+    pub(crate) args: Cow<'a, Texts>,
+}
+
 /// What a script returned.
 pub enum Returned<'a> {
     /// Nothing, or `nil`.
@@ -322,6 +330,17 @@ impl Runner {
         list: impl FnOnce(List<'_>) -> Option<R>,
         with: impl FnOnce(Returned<'_>) -> R,
     ) -> Result<R> {
+        let mut invocation = Invocation { slot: run.slot, keys: run.keys, args: Cow::Borrowed(run.args) };
+        self.invoke(&mut invocation, list, with)
+    }
+
+    /// Like `run`.
+    pub(crate) fn invoke<R>(
+        &self,
+        run: &mut Invocation<'_>,
+        list: impl FnOnce(List<'_>) -> Option<R>,
+        with: impl FnOnce(Returned<'_>) -> R,
+    ) -> Result<R> {
         // SAFETY: `_kept` keeps the Lua state alive, and no code is running in it. Stack space is reserved for the
         // pushed values. Errors are raised only inside `lua_pcall`. The result stays on the stack until `Guard` pops
         // it.
@@ -336,7 +355,7 @@ impl Runner {
             let state = self.state;
             let _guard = Guard(state, ffi::lua_gettop(state));
             ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.function as _);
-            ffi::lua_pushlightuserdata(state, std::ptr::from_ref(run).cast_mut().cast::<c_void>());
+            ffi::lua_pushlightuserdata(state, std::ptr::from_mut(run).cast::<c_void>());
             if ffi::lua_pcall(state, 1, 2, 0) != ffi::LUA_OK {
                 return Err(mlua::Error::MemoryError("not enough memory".to_owned()));
             }
@@ -369,10 +388,10 @@ impl Runner {
 }
 
 unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: only `Runner::run` calls this, with a `Run` that outlives the call. Lua guarantees twenty free stack
-    // slots.
+    // SAFETY: only `Runner::invoke` calls this, with an `Invocation` that it borrows exclusively. Lua guarantees twenty
+    // free stack slots.
     unsafe {
-        let run = ffi::lua_touserdata(state, 1).cast::<Run<'_>>();
+        let run = ffi::lua_touserdata(state, 1).cast::<Invocation<'_>>();
         ffi::lua_settop(state, 0);
         ffi::lua_pushvalue(state, ffi::lua_upvalueindex(3));
         ffi::lua_rawgeti(state, ffi::lua_upvalueindex(2), (*run).slot as _);
@@ -384,7 +403,7 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
                 ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
                 ffi::lua_replace(state, 3);
             }
-            for (name, texts) in [(6, (*run).keys), (7, (*run).args)] {
+            for (name, texts) in [(6, (*run).keys), (7, (*run).args.as_ref())] {
                 let name = ffi::lua_upvalueindex(name);
                 if !is_lent || !refill_table(state, name, texts) {
                     ffi::lua_pushvalue(state, name);
@@ -395,8 +414,11 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
             ffi::lua_settop(state, 2);
         } else {
             push_texts(state, (*run).keys);
-            push_texts(state, (*run).args);
+            push_texts(state, (*run).args.as_ref());
             given = 2;
+        }
+        if let Cow::Owned(args) = &mut (*run).args {
+            *args = Texts::default();
         }
         let is_done = ffi::lua_pcall(state, given, 1, 1) == ffi::LUA_OK;
         let is_simple =
