@@ -263,3 +263,46 @@ fn large_writes_that_fit_once_compressed_are_neither_refused_nor_evicted() {
         assert_eq!(info(&mut node, "evicted_keys"), 0);
     }
 }
+
+#[test]
+fn sparse_dictionaries_are_freed_without_evictions() {
+    let mut node = TestNode::new(&[ON, DEBUG, ("value-compression-eager", "yes"), ("maxmemory-policy", "allkeys-lru")]);
+    // The survivors are so long that their plain size does not fit below the limit.
+    for kind in 0..63 {
+        change_content(&mut node, kind, 3000);
+    }
+    assert_eq!(info(&mut node, "compression_dictionaries"), 63, "few dictionaries are left alone");
+    limit_to(&mut node, 100_000);
+    for kind in 63..70 {
+        change_content(&mut node, kind, 1);
+    }
+    assert!(info(&mut node, "compression_dictionaries") > 63);
+    assert_eq!(info(&mut node, "evicted_keys"), 0);
+    limit_to(&mut node, 1_000_000);
+    for kind in 70..150 {
+        change_content(&mut node, kind, 1);
+    }
+    assert!(info(&mut node, "compression_dictionaries") <= 64);
+    assert_eq!(info(&mut node, "evicted_keys"), 0);
+    for kind in 0..150 {
+        assert!(get(&mut node, kind).starts_with(&content(kind)));
+    }
+}
+
+fn content(kind: usize) -> String {
+    Rng::new(kind as u64).hex_digits(60)
+}
+
+/// Writes new content until it has a dictionary, and leaves one value that repeats it.
+fn change_content(node: &mut TestNode, kind: usize, repetitions: usize) {
+    let content = content(kind);
+    let codec = node.node.server.keyspace.compression.codec().unwrap();
+    let prefix = russet::types::compression::prefix_hash(b"key:0");
+    for number in 0..1000 {
+        codec.compress(prefix, format!("{content}{number:04}").as_bytes(), None);
+        codec.train();
+    }
+    node.send("a", &encode(&["SET".into(), format!("key:{kind}").into(), content.repeat(repetitions).into()]));
+    assert_eq!(node.read_raw("a"), b"+OK\r\n");
+    catch_up(node);
+}

@@ -12,11 +12,13 @@ use crate::base::rng::Rng;
 use crate::base::temp_file::TempFile;
 use crate::resp::{Output, Reply};
 use crate::storage::alloc::AllocatorStats;
+use crate::storage::compressed::{Compressed, CompressedRef};
 use crate::storage::dict::Dict;
 use crate::storage::listpack::Order;
 use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
 use crate::storage::stream::{Node, StreamId};
 use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Shared, Table, Type};
+use crate::types::compression::Codec;
 use crate::types::json::{Document, Error as JsonError, Path, Value as JsonValue};
 use crate::types::list::ListRef;
 use crate::types::module::ModuleType;
@@ -51,6 +53,11 @@ macro_rules! workspace_methods {
 workspace_methods! {
     AllocatorStatsMethods for AllocatorStats {
         fn for_info() -> AllocatorStats;
+    }
+    CodecMethods for Codec {
+        fn has_sparse_dictionary(self: &Self, value: CompressedRef<'_>) -> bool;
+        fn recompress(self: &Self, prefix_hash: u8, value: CompressedRef<'_>) -> Option<Compressed>;
+        fn take_blocked_training(self: &Self) -> bool;
     }
     DictMethods for Dict {
         fn shrink_to_fit(self: &mut Self);

@@ -79,6 +79,8 @@ russet_core::workspace_methods! {
     KeyspaceMethods for Keyspace {
         fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
         fn blessed_keys(self: &Self) -> usize;
+        fn recompress_one(self: &mut Self, free_bytes: usize) -> bool;
+        fn wants_recompression(self: &Self) -> bool;
         fn retire_document(self: &mut Self, index: &[u8], doc: DocId);
         fn features(self: &mut Self) -> &mut Features;
         fn has_blessed_keys(self: &Self) -> bool;

@@ -149,6 +149,10 @@ impl Encoder {
         Arc::ptr_eq(&self.dictionary, &predecessor.dictionary)
     }
 
+    pub(crate) fn has_compressed(&self, value: CompressedRef<'_>) -> bool {
+        std::ptr::eq(Arc::as_ptr(&self.dictionary), value.address())
+    }
+
     pub fn is_trained(&self) -> bool {
         self.tables.is_some()
     }
@@ -283,6 +287,13 @@ impl<'a> CompressedRef<'a> {
     /// Whether the string was compressed with a trained dictionary.
     pub fn has_dictionary(self) -> bool {
         self.dictionary().tables.is_some()
+    }
+
+    /// The number of values, copies and encoders that keep this value's dictionary alive.
+    pub(crate) fn dictionary_owners(self) -> usize {
+        // SAFETY: the address came from `Arc::into_raw`, and the reference of this value's owner is not released.
+        let dictionary = std::mem::ManuallyDrop::new(unsafe { Arc::from_raw(self.address()) });
+        Arc::strong_count(&dictionary)
     }
 
     /// Records this value's dictionary and sizes, for compressing the value that overwrites it. None if it has no

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::account::{Account, Charge, Ledger};
-use crate::storage::compressed::{Compressed, Encoder, PLAIN_BYTES_MAX, Predecessor, Totals};
+use crate::storage::compressed::{Compressed, CompressedRef, Encoder, PLAIN_BYTES_MAX, Predecessor, Totals};
 use crate::storage::{NewValue, OwnedEntry, Type};
 
 use super::string;
@@ -18,6 +18,11 @@ use super::string;
 const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its dictionary.
 const DICTIONARIES_MAX: usize = 128;
+/// With this many dictionaries in use, the values of *sparse* ones are recompressed. A dictionary is sparse if it has
+/// at most `SPARSE_VALUES` values, or at most `1 / SPARSE_DIVISOR` of all compressed values.
+const CROWDED_DICTIONARIES: usize = 64;
+const SPARSE_VALUES: usize = 16;
+const SPARSE_DIVISOR: usize = 1024;
 const OLDER_ENCODERS_MAX: usize = 16;
 /// The maximum size of an *extended* dictionary: one to which long, recurring passages of the samples have been
 /// appended (see `templates`). All extended dictionaries together may use three times this size, plus
@@ -53,6 +58,8 @@ pub struct Codec {
     older: Mutex<OlderEncoders>,
     has_samples: AtomicBool,
     has_new_dictionary: AtomicBool,
+    /// Whether `DICTIONARIES_MAX` has kept a class from training.
+    is_training_blocked: AtomicBool,
 }
 
 struct Class {
@@ -122,6 +129,7 @@ impl Codec {
             older: Mutex::default(),
             has_samples,
             has_new_dictionary,
+            is_training_blocked: AtomicBool::new(false),
         }
     }
 
@@ -216,6 +224,32 @@ impl Codec {
         self.has_new_dictionary.swap(false, Relaxed)
     }
 
+    /// Whether the limit of dictionaries has kept a class from training since the last call.
+    pub(crate) fn take_blocked_training(&self) -> bool {
+        self.is_training_blocked.swap(false, Relaxed)
+    }
+
+    /// Whether a value should be recompressed, so that its dictionary can be freed.
+    pub(crate) fn has_sparse_dictionary(&self, value: CompressedRef<'_>) -> bool {
+        if self.totals.dictionaries.load(Relaxed) < CROWDED_DICTIONARIES {
+            return false;
+        }
+        let owners_max = SPARSE_VALUES.max(self.totals.values.load(Relaxed) / SPARSE_DIVISOR);
+        value.has_dictionary() && value.dictionary_owners() <= owners_max
+    }
+
+    /// Compresses a value with the current dictionary of its class, even if it grows. None if it has that dictionary.
+    /// The value is not sampled, because it does not represent new content.
+    pub(crate) fn recompress(&self, prefix_hash: u8, value: CompressedRef<'_>) -> Option<Compressed> {
+        let plain = value.decompress();
+        let current = lock(self.class_of(prefix_hash, &plain)).as_ref().map(|class| class.encoder.clone());
+        let encoder = current.unwrap_or_else(|| Encoder::untrained(&self.totals));
+        if encoder.has_compressed(value) {
+            return None;
+        }
+        encoder.compress(&plain)
+    }
+
     /// Frees the older dictionaries that only their encoders keep alive.
     pub fn free_unused_encoders(&self) {
         if let Ok(mut older) = self.older.try_lock() {
@@ -301,6 +335,8 @@ impl Codec {
         let is_due = has_fallen || class.windows >= class.windows_max.max(WINDOWS_MIN);
         if is_due && self.may_retrain() {
             class.samples = Some(self.new_samples());
+        } else if is_due {
+            self.is_training_blocked.store(true, Relaxed);
         }
     }
 

@@ -8,6 +8,7 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
 use crate::keyspace::evict::EvictionPolicy;
+use crate::prelude::*;
 use crate::server::Server;
 use crate::server::memory::UNLIMITED;
 use crate::storage::alloc;
@@ -49,6 +50,10 @@ pub fn run(server: &mut Server) {
             let reserve_bytes = if keyspace.compression.is_enabled() { 0 } else { limit / RESERVE_DIVISOR };
             let free_bytes = free_bytes(server);
             has_more = server.keyspace.expand_one(free_bytes, reserve_bytes, now);
+        }
+        if !has_more && !is_loading && server.keyspace.wants_recompression() {
+            let free_bytes = bytes_below_limit(server).min(bytes_in_process(server));
+            has_more = server.keyspace.recompress_one(free_bytes);
         }
         if !has_more && may_scan && server.keyspace.compression.can_scan() {
             server.keyspace.compression.scan_at = now.plus_us(POLL_US);
@@ -114,15 +119,23 @@ fn can_evict(keyspace: &Keyspace, policy: Option<EvictionPolicy>) -> bool {
 /// The memory available for decompressing values without risking the process's memory limit. Only the reserve for
 /// frequently read strings may cause evictions.
 fn free_bytes(server: &Server) -> usize {
-    let usage = server.memory_usage();
-    let below_limit = match server.memory.data_limit {
-        0 => UNLIMITED,
-        limit => limit.saturating_sub(usage.data + server.displacing_bytes(&usage)),
-    };
     let state = &server.keyspace.compression;
     let has_reserve = state.is_enabled() && can_evict(&server.keyspace, super::memory::eviction_policy(server));
     let reserve = if has_reserve { server.memory.data_limit / HOT_RESERVE_DIVISOR } else { 0 };
+    bytes_below_limit(server).max(reserve.saturating_sub(state.hot_bytes())).min(bytes_in_process(server))
+}
+
+/// The memory by which the data can grow without an eviction.
+fn bytes_below_limit(server: &Server) -> usize {
+    let usage = server.memory_usage();
+    match server.memory.data_limit {
+        0 => UNLIMITED,
+        limit => limit.saturating_sub(usage.data + server.displacing_bytes(&usage)),
+    }
+}
+
+/// The memory by which the data can grow without risking the process's memory limit.
+fn bytes_in_process(server: &Server) -> usize {
     let allocatable = server.memory.pressure.headroom_beside(0);
-    let in_process = Headroom::below(allocatable - allocatable / RESERVE_DIVISOR).bytes();
-    below_limit.max(reserve.saturating_sub(state.hot_bytes())).min(in_process)
+    Headroom::below(allocatable - allocatable / RESERVE_DIVISOR).bytes()
 }

@@ -7,6 +7,7 @@
 
 mod hot;
 mod job;
+mod recompression;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::base::account::{Account, Ledger};
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::prelude::*;
-use crate::storage::compressed::{Predecessor, Totals};
+use crate::storage::compressed::{CompressedRef, Predecessor, Totals};
 use crate::storage::{EntryMut, NewValue, Object, Type, Value};
 use crate::types::compression::{Codec, Thresholds};
 use crate::types::string;
@@ -37,6 +38,8 @@ const SCAN_BUCKETS: usize = 8;
 /// A compression class that receives no writes keeps its samples and its unused dictionary for one to two times this
 /// interval.
 const IDLE_US: u64 = 3_600_000_000;
+/// While the limit of dictionaries prevents training, a scan looks for values to recompress at this interval.
+const BLOCKED_SCAN_US: u64 = 600_000_000;
 
 /// The state of compression in one keyspace.
 #[derive(Default)]
@@ -71,6 +74,9 @@ pub struct Compression {
     hot: VecDeque<(Record, MonoTime)>,
     hot_bytes: usize,
     idle_check_at: MonoTime,
+    /// Keys whose values keep a sparse dictionary alive. Beyond `RECORDS_MAX`, they are left to the next scan.
+    to_recompress: VecDeque<Record>,
+    blocked_scan_at: MonoTime,
 }
 
 /// A queued key, with the length that its string had when it was queued. The key may have been deleted or changed
@@ -130,6 +136,10 @@ impl Compression {
         if let Some(codec) = &self.codec {
             self.wants_scan |= codec.take_new_dictionary();
             codec.free_unused_encoders();
+            if now >= self.blocked_scan_at && codec.take_blocked_training() {
+                self.blocked_scan_at = now.plus_us(BLOCKED_SCAN_US);
+                self.wants_scan = true;
+            }
             if now >= self.idle_check_at {
                 self.idle_check_at = now.plus_us(IDLE_US);
                 codec.free_idle_classes();
@@ -137,8 +147,10 @@ impl Compression {
         }
         shrink(&mut self.pending);
         shrink(&mut self.hot);
+        shrink(&mut self.to_recompress);
         self.sends_partial_batch = !self.pending.is_empty();
-        if self.sends_partial_batch || self.is_scanning() || self.wants_memory() || !self.hot.is_empty() {
+        let waits_for_memory = self.wants_memory() || !self.to_recompress.is_empty();
+        if self.sends_partial_batch || self.is_scanning() || waits_for_memory || !self.hot.is_empty() {
             self.wake();
         }
     }
@@ -180,6 +192,7 @@ impl Compression {
     pub fn memory_bytes(&self) -> usize {
         self.pending.capacity() * size_of::<(Record, Option<Predecessor>)>()
             + self.wanted.capacity() * size_of::<Record>()
+            + self.to_recompress.capacity() * size_of::<Record>()
             + self.hot.capacity() * size_of::<(Record, MonoTime)>()
     }
 
@@ -217,6 +230,11 @@ impl Compression {
 
     fn admits(&self, plain: &[u8]) -> bool {
         self.thresholds().is_some_and(|thresholds| thresholds.admit(plain))
+    }
+
+    fn should_recompress(&self, value: CompressedRef<'_>) -> bool {
+        let is_sparse = self.codec.as_ref().is_some_and(|codec| codec.has_sparse_dictionary(value));
+        is_sparse && self.to_recompress.len() < RECORDS_MAX
     }
 
     fn restart(&mut self, thresholds: Option<Thresholds>) {
@@ -315,6 +333,8 @@ impl Keyspace {
         let state = &mut self.compression;
         if state.scan.is_none() && std::mem::take(&mut state.wants_scan) {
             state.scan = Some((0, 0));
+            // This scan finds the queued values again.
+            state.to_recompress.clear();
         }
         for _ in 0..SCAN_BUCKETS {
             let Some((index, cursor)) = state.scan else { return };
@@ -328,6 +348,9 @@ impl Keyspace {
                     }
                     (Value::Compressed(value), _) if !value.has_dictionary() => {
                         state.enqueue(record(value.plain_len()), None)
+                    }
+                    (Value::Compressed(value), _) if state.should_recompress(value) => {
+                        state.to_recompress.push_back(record(value.plain_len()))
                     }
                     (_, Some(plain)) if !entry.is_hot() && state.admits(plain) => {
                         state.enqueue(record(plain.len()), None)
