@@ -30,6 +30,7 @@ use super::compressed::CompressedRef;
 use super::encoding::tag;
 use super::loan::LentString;
 use super::prefetch::prefetch;
+use super::template;
 
 pub use self::edit::{EntryMut, InlineRegion};
 pub use super::encoding::{Encoding, Type};
@@ -195,7 +196,12 @@ impl Writer {
                 unsafe { self.at.cast::<*mut Object>().write_unaligned(Box::into_raw(object)) };
             }
             NewValue::Bytes(_, bytes) if flags & EXTERNAL != 0 => self.external(bytes),
-            NewValue::Bytes(_, bytes) => self.inline(bytes),
+            NewValue::Bytes(encoding, bytes) => {
+                if encoding == Encoding::Template {
+                    template::acquire(bytes);
+                }
+                self.inline(bytes);
+            }
             NewValue::Compressed(value) => {
                 value.acquire_for_entry();
                 self.inline(value.stored());
@@ -257,6 +263,8 @@ pub(super) fn destroy(entry: RawEntry) {
     } else if let Some(string) = reference.external() {
         // SAFETY: the entry is being freed.
         unsafe { string.free() };
+    } else if let Some(value) = reference.template_value() {
+        template::release(value);
     }
     // SAFETY: entries are always allocated with the layout of their used size.
     unsafe { std::alloc::dealloc(entry.as_ptr(), layout(used)) };
@@ -391,6 +399,8 @@ impl<'a> EntryRef<'a> {
             unsafe { out.as_mut_ptr().add(place).cast::<*mut Object>().write_unaligned(clone) };
         } else if let Some(value) = self.compressed() {
             value.acquire();
+        } else if let Some(value) = self.template_value() {
+            template::acquire(value);
         }
     }
 
@@ -405,6 +415,8 @@ impl<'a> EntryRef<'a> {
         } else if let Some(value) = self.compressed() {
             // SAFETY: the copy owns one reference to the compression dictionary, as the caller guarantees.
             unsafe { value.release() };
+        } else if let Some(value) = self.template_value() {
+            template::release(value);
         }
     }
 
@@ -529,6 +541,13 @@ impl<'a> EntryRef<'a> {
             return Some(value);
         }
         None
+    }
+
+    /// The stored value, if it is a hash that has a template.
+    #[inline(always)]
+    fn template_value(self) -> Option<&'a [u8]> {
+        let has_template = self.byte(0) >> 4 == Encoding::Template as u8;
+        has_template.then(|| self.inline_at(self.parts().value_at))
     }
 
     /// The uncompressed length of a shared or compressed string, whose plain bytes are not part of a copy of the entry.

@@ -1,13 +1,19 @@
 //! Templates: lists of field names that many small hashes share. Such a hash stores only its template's number and its
 //! values.
 //!
-//! Templates belong to the process and are never freed, so that an entry can be copied and read on any thread without
-//! reference counting. Their number and size are bounded: once the limit is reached, further hashes store their own
-//! field names.
+//! Templates belong to the process, and any thread reads them without a lock. **Every entry, and every copy of one,
+//! counts as an owner of its template**, as does a `HeldTemplate`. `free_unused_templates` frees those without owners,
+//! and their numbers are then reused. The number and size of templates are bounded: at the limit, further hashes store
+//! their own field names.
+
+pub(crate) mod sweep;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::ops::Deref;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicPtr, AtomicUsize};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,7 +25,12 @@ const SEEN_MIN: u32 = 64;
 /// The maximum number of candidates: sets of field names whose occurrences are counted until they become a template.
 const CANDIDATES_MAX: usize = 4096;
 
-static TEMPLATES: [OnceLock<Template>; TEMPLATES_MAX] = [const { OnceLock::new() }; TEMPLATES_MAX];
+/// The templates by number; null for a free number. They change only under the lock of `KNOWN`.
+static TEMPLATES: [AtomicPtr<Template>; TEMPLATES_MAX] =
+    [const { AtomicPtr::new(std::ptr::null_mut()) }; TEMPLATES_MAX];
+/// The number of owners of each template. It rises from zero only under the lock of `KNOWN`. The counts are apart from
+/// the templates, so that a snapshot's thread does not invalidate the cache lines that readers need.
+static OWNERS: [AtomicUsize; TEMPLATES_MAX] = [const { AtomicUsize::new(0) }; TEMPLATES_MAX];
 static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
 
 /// The field names that a group of hashes share, sorted by length and then bytewise.
@@ -29,11 +40,15 @@ pub struct Template {
     names: Vec<Box<[u8]>>,
 }
 
+/// Keeps a template alive until an entry owns it.
+pub(crate) struct HeldTemplate(u16);
+
 /// The sets of field names that have a template or are candidates for one, indexed by the hash of the names.
 #[derive(Default)]
 struct Known {
     templates: BTreeMap<u64, u16>,
     candidates: BTreeMap<u64, u32>,
+    free_numbers: Vec<u16>,
     bytes: usize,
 }
 
@@ -42,40 +57,32 @@ pub fn compare_names(a: &[u8], b: &[u8]) -> Ordering {
     a.len().cmp(&b.len()).then_with(|| a.cmp(b))
 }
 
-impl Template {
-    /// The template of this number.
-    ///
-    /// # Panics
-    /// If no template has this number. Numbers must come from `Template::number`.
-    #[inline]
-    pub fn of(number: u16) -> &'static Template {
-        TEMPLATES[usize::from(number)].get().expect("a number comes from its template")
-    }
-
+impl HeldTemplate {
     /// The template for these names, which must be sorted and distinct. None if the limit of templates is reached.
-    pub fn share<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
+    pub(crate) fn share<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<HeldTemplate> {
         let hash = hash_of(names.clone());
         let mut known = lock();
         let known = known.get_or_insert_default();
-        if let Some(number) = known.templates.get(&hash) {
-            return Some(Template::of(*number)).filter(|template| template.has_names(names));
+        if let Some(&number) = known.templates.get(&hash) {
+            let template = HeldTemplate::new(number);
+            return template.has_names(names).then_some(template);
         }
-        let bytes: usize = names.clone().map(|name| name.len() + size_of::<Box<[u8]>>()).sum();
-        let number = known.templates.len();
-        if number == TEMPLATES_MAX || known.bytes + bytes > BYTES_MAX {
+        let bytes = bytes_of(names.clone());
+        if known.templates.len() == TEMPLATES_MAX || known.bytes + bytes > BYTES_MAX {
             return None;
         }
+        let number = known.free_numbers.pop().unwrap_or(known.templates.len() as u16);
         known.bytes += bytes;
         known.candidates.remove(&hash);
-        known.templates.insert(hash, number as u16);
-        Some(
-            TEMPLATES[number].get_or_init(|| Template { number: number as u16, names: names.map(Box::from).collect() }),
-        )
+        known.templates.insert(hash, number);
+        let template = Box::new(Template { number, names: names.map(Box::from).collect() });
+        TEMPLATES[usize::from(number)].store(Box::into_raw(template), Release);
+        Some(HeldTemplate::new(number))
     }
 
     /// Finds the template for the field names of a hash from a file or another server. A template is created once many
     /// hashes have had the same names. None if the names are out of order.
-    pub fn recognize<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
+    pub(crate) fn recognize<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<HeldTemplate> {
         if !names.clone().is_sorted_by(|a, b| compare_names(a, b).is_lt()) {
             return None;
         }
@@ -94,7 +101,66 @@ impl Template {
                 }
             }
         }
-        Template::share(names)
+        HeldTemplate::share(names)
+    }
+
+    /// The caller must hold the lock of `KNOWN`.
+    fn new(number: u16) -> HeldTemplate {
+        OWNERS[usize::from(number)].fetch_add(1, Relaxed);
+        HeldTemplate(number)
+    }
+
+    /// Keeps the template for the life of the process.
+    fn leak(self) -> &'static Template {
+        let template = Template::owned(self.0);
+        std::mem::forget(self);
+        template
+    }
+}
+
+impl Deref for HeldTemplate {
+    type Target = Template;
+
+    fn deref(&self) -> &Template {
+        Template::owned(self.0)
+    }
+}
+
+impl Drop for HeldTemplate {
+    fn drop(&mut self) {
+        OWNERS[usize::from(self.0)].fetch_sub(1, Release);
+    }
+}
+
+impl Template {
+    /// The template of this number. It is never freed afterwards.
+    ///
+    /// # Panics
+    /// If no template has this number. Numbers must come from `Template::number`.
+    pub fn of(number: u16) -> &'static Template {
+        let _known = lock();
+        HeldTemplate::new(number).leak()
+    }
+
+    /// The template for these names, which must be sorted and distinct. None if the limit of templates is reached.
+    /// The template is never freed afterwards.
+    pub fn share<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
+        HeldTemplate::share(names).map(HeldTemplate::leak)
+    }
+
+    /// Like `share`, but creates a template only once many hashes have had the names. None if they are out of order.
+    pub fn recognize<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
+        HeldTemplate::recognize(names).map(HeldTemplate::leak)
+    }
+
+    /// The template of an owner that the caller borrows. The result must not outlive that owner; its lifetime is
+    /// `'static` only because the released `HashRef` requires that.
+    #[inline]
+    pub(crate) fn owned(number: u16) -> &'static Template {
+        let template = TEMPLATES[usize::from(number)].load(Acquire);
+        // SAFETY: the pointer is null or comes from a box. Only `free_unused_templates` frees that, whose caller
+        // guarantees that no reference has outlived its owner.
+        unsafe { template.as_ref() }.expect("a number comes from its template")
     }
 
     /// The number of the template.
@@ -125,6 +191,28 @@ impl Template {
     }
 }
 
+/// Counts a new copy of a hash's stored value as an owner of its template, which must already have an owner.
+#[inline(never)]
+pub(super) fn acquire(value: &[u8]) {
+    if let Some(owners) = owners_of(value) {
+        owners.fetch_add(1, Relaxed);
+    }
+}
+
+/// Reverts `acquire`. The value must not be read afterwards.
+#[inline(never)]
+pub(super) fn release(value: &[u8]) {
+    if let Some(owners) = owners_of(value) {
+        let before = owners.fetch_sub(1, Release);
+        debug_assert!(before > 0, "every value is counted as an owner");
+    }
+}
+
+fn owners_of(value: &[u8]) -> Option<&'static AtomicUsize> {
+    let number = u16::from_le_bytes(*value.first_chunk()?);
+    OWNERS.get(usize::from(number))
+}
+
 /// The number of templates, and the bytes of their names.
 pub(crate) fn totals() -> (usize, usize) {
     lock().as_ref().map_or((0, 0), |known| (known.templates.len(), known.bytes))
@@ -132,6 +220,10 @@ pub(crate) fn totals() -> (usize, usize) {
 
 fn lock() -> MutexGuard<'static, Option<Known>> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn bytes_of<'n>(names: impl Iterator<Item = &'n [u8]>) -> usize {
+    names.map(|name| name.len() + size_of::<Box<[u8]>>()).sum()
 }
 
 fn hash_of<'n>(names: impl Iterator<Item = &'n [u8]>) -> u64 {

@@ -12,7 +12,7 @@ use crate::storage::dict::{Dict, FieldRef};
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
 use crate::storage::region::Behind;
-use crate::storage::template::Template;
+use crate::storage::template::{HeldTemplate, Template};
 use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
 use super::{Limits, PACKED_BYTES_MAX};
@@ -27,6 +27,9 @@ pub enum HashRef<'a> {
     /// A small hash, packed as pairs or triples as `Stride` specifies.
     Packed(&'a [u8], Stride),
     /// A small hash whose field names are in a shared template. The bytes hold the packed values.
+    ///
+    /// In a process that runs the server's event loop, the template must not be used after its entry is changed or
+    /// freed. `Template::of` keeps it alive.
     Template(&'static Template, &'a [u8]),
     /// A large hash.
     Dict(&'a Dict),
@@ -85,7 +88,7 @@ impl<'a> HashRef<'a> {
         Some(match entry.value() {
             Value::Bytes(bytes) if entry.encoding() == Encoding::PackedEx => HashRef::Packed(bytes, Stride::Triple),
             Value::Bytes([low, high, values @ ..]) if entry.encoding() == Encoding::Template => {
-                HashRef::Template(Template::of(u16::from_le_bytes([*low, *high])), values)
+                HashRef::Template(Template::owned(u16::from_le_bytes([*low, *high])), values)
             }
             Value::Bytes(bytes) => HashRef::Packed(bytes, Stride::Pair),
             Value::Object(Object::Dict(dict)) => HashRef::Dict(dict),
@@ -423,9 +426,9 @@ pub fn with_value<'p>(
         }
         return write(NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
     }
-    match Template::share(pairs.clone().map(|(name, _)| name)) {
+    match HeldTemplate::share(pairs.clone().map(|(name, _)| name)) {
         Some(template) => {
-            write(NewValue::Bytes(Encoding::Template, &template_value(template, pairs.map(|pair| pair.1))))
+            write(NewValue::Bytes(Encoding::Template, &template_value(&template, pairs.map(|pair| pair.1))))
         }
         None => {
             let mut packed = packed::EMPTY.to_vec();

@@ -1,8 +1,9 @@
 //! Converts small hashes to templates automatically, for `hash-min-template-entries` and related directives.
 
+use crate::base::texts::Texts;
 use crate::config::Config;
-use crate::storage::template::{Template, compare_names};
-use crate::storage::{Encoding, EntryMut, NewValue, Type};
+use crate::storage::template::{HeldTemplate, compare_names};
+use crate::storage::{Encoding, EntryMut, NewValue, OwnedEntry, Type};
 
 use super::hash::{HashRef, template_value};
 
@@ -33,13 +34,13 @@ impl TemplateRange {
     pub fn apply(self, entry: &mut EntryMut<'_>) {
         if self.min > 0
             && entry.encoding() == Encoding::Packed
-            && let Some(value) = HashRef::of(entry.read()).and_then(|hash| self.convert(hash))
+            && let Some((_held, value)) = HashRef::of(entry.read()).and_then(|hash| self.convert(hash))
         {
             entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::Template, &value));
         }
     }
 
-    fn convert(self, hash: HashRef<'_>) -> Option<Vec<u8>> {
+    fn convert(self, hash: HashRef<'_>) -> Option<(HeldTemplate, Vec<u8>)> {
         let count = hash.len() as u64;
         if count < self.min || self.max > 0 && count > self.max {
             return None;
@@ -50,7 +51,15 @@ impl TemplateRange {
             .map(|field| [field.name, field.value].map(|text| text.as_bytes(&mut digits).to_vec()))
             .collect();
         pairs.sort_unstable_by(|[one, _], [other, _]| compare_names(one, other));
-        let template = Template::recognize(pairs.iter().map(|[name, _]| &name[..]))?;
-        Some(template_value(template, pairs.iter().map(|[_, value]| &value[..])))
+        let template = HeldTemplate::recognize(pairs.iter().map(|[name, _]| &name[..]))?;
+        let value = template_value(&template, pairs.iter().map(|[_, value]| &value[..]));
+        Some((template, value))
     }
+}
+
+/// Passes a hash of alternating names and values to `create`, if many hashes have had these names in template order.
+pub fn entry_with_template(pairs: &Texts, create: impl FnOnce(NewValue<'_>) -> OwnedEntry) -> Option<OwnedEntry> {
+    let template = HeldTemplate::recognize(pairs.iter().step_by(2))?;
+    let value = template_value(&template, pairs.iter().skip(1).step_by(2));
+    Some(create(NewValue::Bytes(Encoding::Template, &value)))
 }

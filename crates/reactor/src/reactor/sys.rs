@@ -15,6 +15,13 @@ pub fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
     ([tm.tm_year + 1900, tm.tm_mon, tm.tm_mday, tm.tm_hour, tm.tm_min, tm.tm_sec], tm.tm_gmtoff)
 }
 
+/// Frees the hash templates that no hash uses. The event loop calls this between commands.
+pub(super) fn free_unused_templates() {
+    // SAFETY: the server reads a template only through the entry that it borrows. Only COPY takes a value's bytes out
+    // of its entry, and it stores them within the same command.
+    unsafe { russet_core::internal::free_unused_templates() }
+}
+
 /// Bytes that an unprivileged process can still write to the file system of `dir`. None if it reports no size.
 pub fn free_bytes(dir: &std::path::Path) -> Option<u64> {
     let path = CString::new(dir.as_os_str().as_encoded_bytes()).ok()?;

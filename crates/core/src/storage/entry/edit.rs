@@ -10,7 +10,7 @@ use super::{
 use crate::storage::alloc::good_size;
 use crate::storage::encoding::tag;
 use crate::storage::mover::{Mover, NodePlace};
-use crate::storage::{ByteRegion, Object};
+use crate::storage::{ByteRegion, Object, template};
 
 /// Write access to an entry. It borrows the slot of the table that points to the entry, so a change that moves the
 /// entry updates the slot.
@@ -153,6 +153,8 @@ impl<'a> EntryMut<'a> {
         } else if let Some(string) = old.external() {
             // SAFETY: the pointer is overwritten below, and the new value cannot borrow from this entry.
             unsafe { string.free() };
+        } else if let Some(value) = old.template_value() {
+            template::release(value);
         }
         let kind = tag(type_, value.encoding());
         let (tail_len, flags) = value.tail(at);

@@ -1,7 +1,7 @@
 //! Builds entries from decoded elements, on any thread, for RESTORE and loading. A small collection is built at once,
 //! and a large one element by element.
 
-use russet_core::internal::{TemplateRange, compress_list, subkey};
+use russet_core::internal::{TemplateRange, compress_list, entry_with_template, subkey};
 
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
@@ -13,7 +13,6 @@ use crate::storage::module::ModuleValue;
 use crate::storage::packed::{self, Item};
 use crate::storage::quicklist::{NodeLimits, Quicklist};
 use crate::storage::stream::Stream;
-use crate::storage::template::Template;
 use crate::storage::zset::Change;
 use crate::storage::zset::builder::ZsetBuilder;
 use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value, listpack};
@@ -335,10 +334,9 @@ pub fn small_hash(
     }
     // Names that match a template are strictly sorted, so they need no check for duplicates.
     if pairs.len() > 2
-        && let Some(template) = Template::recognize(pairs.iter().step_by(2))
+        && let Some(entry) = entry_with_template(pairs, |value| head.entry(Type::Hash, value))
     {
-        let value = hash::template_value(template, pairs.iter().skip(1).step_by(2));
-        return Some(Ok(head.entry(Type::Hash, NewValue::Bytes(Encoding::Template, &value))));
+        return Some(Ok(entry));
     }
     if has_duplicates(pairs.iter().step_by(2)) {
         return Some(Err(Duplicate));

@@ -402,6 +402,7 @@ impl MainLoop {
     fn trim_caches(&mut self, now_us: u64) {
         const INTERVAL_US: u64 = 250_000;
         self.trim_at_us = now_us + INTERVAL_US;
+        sys::free_unused_templates();
         for cache in &self.tls_sessions {
             cache.maintain(russet_server::internal::tls_session_bytes_max(&self.node.server));
         }

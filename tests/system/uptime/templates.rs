@@ -1,0 +1,60 @@
+//! The lifetime of hash templates, and which hashes get one.
+
+use super::{execute, start};
+use crate::client::Conn;
+use crate::wait::wait_until;
+
+/// Gives each of the keys `0..count` field names of its own.
+fn import_shapes(conn: &mut Conn, prefix: &str, count: usize) {
+    execute(
+        conn,
+        (0..count)
+            .flat_map(|n| [format!("HIMPORT PREPARE shape {prefix}{n} other"), format!("HIMPORT SET {n} shape a b")]),
+    );
+}
+
+#[test]
+fn a_template_is_freed_with_its_last_hash() {
+    let (_server, mut conn) = start("");
+    import_shapes(&mut conn, "old", 4200);
+    let changes = [
+        "COPY 0 copy DB 1",
+        "RENAME 1 moved",
+        "MOVE moved 1",
+        "HDEL 2 other",
+        "SET 3 v",
+        "HSET 4 new v",
+        "FLUSHDB ASYNC",
+    ];
+    execute(&mut conn, changes.map(String::from));
+    wait_until("two templates are left", || conn.info("hash_templates") == 2);
+    import_shapes(&mut conn, "new", 4000);
+    assert_eq!(conn.ask_inline("OBJECT ENCODING 3999"), "template-listpack");
+    conn.ask_inline("SELECT 1");
+    assert_eq!(conn.ask_inline("HGET copy old0"), "a");
+    assert_eq!(conn.ask_inline("HGET moved old1"), "a");
+    conn.ask_inline("FLUSHALL");
+    wait_until("no template is left", || conn.info("used_memory_hash_templates") == 0);
+    // The prepared field set has outlived its template.
+    assert_eq!(conn.ask_inline("HIMPORT SET key shape a b"), "+OK");
+    assert_eq!(conn.ask_inline("HGET key new3999"), "a");
+}
+
+#[test]
+fn a_running_save_keeps_the_templates_of_deleted_hashes() {
+    let (_server, mut conn) = start("--enable-debug-command yes --rdb-key-save-delay 10000");
+    import_shapes(&mut conn, "old", 200);
+    let digest = conn.ask_inline("DEBUG DIGEST");
+    conn.ask_inline("BGSAVE");
+    let mut generation = 0;
+    wait_until("the save completes", || {
+        generation += 1;
+        import_shapes(&mut conn, &format!("new{generation}:"), 200);
+        conn.info("rdb_bgsave_in_progress") == 0
+    });
+    assert!(generation > 1);
+    assert_eq!(conn.ask_inline("DEBUG RELOAD NOSAVE"), "+OK");
+    assert_eq!(conn.ask_inline("DEBUG DIGEST"), digest);
+    conn.ask_inline("FLUSHALL");
+    wait_until("no template is left", || conn.info("hash_templates") == 0);
+}
