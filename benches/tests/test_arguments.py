@@ -34,6 +34,7 @@ DOCUMENTED = [
     "search --binary p --module m --redis r --preload l --scale 0.5",
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
+    "soak a=p b=q --seconds 9 --event-seconds 3 --rate 9 --megabytes 9 --output d",
     "stalls --binary p --keys 9 --realtime",
     "sync-replication --seconds 1 --program p --valkey v",
     "timeseries --binary p --module m --redis r --preload l --scale 0.5",
@@ -48,7 +49,9 @@ class ArgumentsTest(unittest.TestCase):
             with self.subTest(line):
                 args = parse_arguments(line.split())
                 self.assertIs(args.run, module.run)
-                self.assertGreaterEqual(args.rounds, 5)
+                # A soak is one long run.
+                if args.benchmark != "soak":
+                    self.assertGreaterEqual(args.rounds, 5)
 
     def test_malformed_arguments_are_rejected(self):
         for line in ("unknown", "--rounds 0", "--scale nan", "saves --shapes tree", "slot-moves p --rate 10"):

@@ -1,0 +1,1 @@
+"""The parts of `scripts/bench soak`: its cluster, its load, its readings and its plot."""

@@ -1,0 +1,111 @@
+"""Paced reads and writes whose values can be verified."""
+
+import hashlib
+import itertools
+import math
+import random
+import time
+from collections import Counter
+from threading import Event
+
+from ..client import Client, Reply, ReplyError, Request
+from .nodes import Cluster
+
+TAG_COUNT = 1000
+BATCH_KEYS = 20
+# The mean size of new values drifts between these bounds and back.
+MEAN_BYTES_MIN = 500
+MEAN_BYTES_MAX = 4000
+DRIFT_SECONDS = 1200
+# One batch in this many uses a new connection, and one in this many the proxy port.
+RECONNECT_BATCHES = 5
+PROXY_BATCHES = 4
+
+
+class Load:
+    def __init__(self, cluster: Cluster, megabytes: int) -> None:
+        self.counts: Counter[str] = Counter()
+        self._cluster = cluster
+        self._rng = random.Random(1)
+        # Even the smallest values overfill the three shards.
+        self._keys_per_tag = max(BATCH_KEYS, (4 * megabytes << 20) // MEAN_BYTES_MIN // TAG_COUNT)
+        self._clients: dict[int, Client] = {}
+        self._port_of_tag: dict[int, int] = {}
+        self._versions = itertools.count(1)
+        self._acknowledged: dict[str, int] = {}
+
+    def run(self, rate: int, stop: Event) -> None:
+        start = time.monotonic()
+        while not stop.is_set():
+            began = time.monotonic()
+            phase = math.cos(2 * math.pi * (began - start) / DRIFT_SECONDS)
+            mean_bytes = MEAN_BYTES_MIN + (MEAN_BYTES_MAX - MEAN_BYTES_MIN) * (1 + phase) / 2
+            self.send_batch(int(mean_bytes), reconnects=self._rng.randrange(RECONNECT_BATCHES) == 0)
+            stop.wait(began + 2 * BATCH_KEYS / rate - time.monotonic())
+
+    def send_batch(self, mean_bytes: int, *, reconnects: bool = False) -> None:
+        """Reads and then overwrites some keys of one slot."""
+        tag = self._rng.randrange(TAG_COUNT)
+        keys = [f"{{{tag}}}:{number}" for number in self._rng.sample(range(self._keys_per_tag), BATCH_KEYS)]
+        version = next(self._versions)
+        requests: list[Request] = [("GET", key) for key in keys]
+        for key in keys:
+            size = self._rng.randrange(mean_bytes // 2, mean_bytes * 3 // 2)
+            requests.append(("SET", key, value_of(key, version, size), "EX", self._rng.randrange(60, 7200)))
+        port = self._choose_port(tag)
+        if reconnects:
+            self._disconnect(port)
+        try:
+            replies = self._connect(port).pipeline(requests)
+        except OSError:
+            self.counts["failed requests"] += len(requests)
+            self._disconnect(port)
+            self._port_of_tag.pop(tag, None)
+            return
+        for reply in replies:
+            self._count(tag, reply)
+        for key, read, written in zip(keys, replies[:BATCH_KEYS], replies[BATCH_KEYS:], strict=True):
+            if isinstance(read, bytes):
+                self.counts[verdict(key, read, self._acknowledged.get(key, 0))] += 1
+            if written == b"OK":
+                self._acknowledged[key] = version
+
+    def close(self) -> None:
+        for port in list(self._clients):
+            self._disconnect(port)
+
+    def _choose_port(self, tag: int) -> int:
+        node = self._rng.choice(self._cluster.nodes)
+        if node.is_russet and self._rng.randrange(PROXY_BATCHES) == 0:
+            return node.proxy_port
+        return self._port_of_tag.setdefault(tag, node.tls_port)
+
+    def _count(self, tag: int, reply: Reply) -> None:
+        if not isinstance(reply, ReplyError):
+            self.counts["requests"] += 1
+        elif str(reply).startswith("MOVED"):
+            self._port_of_tag[tag] = int(str(reply).rpartition(":")[2])
+        else:
+            self.counts["failed requests"] += 1
+
+    def _connect(self, port: int) -> Client:
+        if port not in self._clients:
+            self._clients[port] = Client(port, timeout=30, tls=self._cluster.tls)
+            self.counts["connections"] += 1
+        return self._clients[port]
+
+    def _disconnect(self, port: int) -> None:
+        if client := self._clients.pop(port, None):
+            client.close()
+
+
+def value_of(key: str, version: int, size: int) -> bytes:
+    return version.to_bytes(8, "big") + hashlib.shake_128(f"{key} {version} {size}".encode()).digest(size)
+
+
+def verdict(key: str, value: bytes, acknowledged_version: int) -> str:
+    """The name of the counter for a value that was read."""
+    version = int.from_bytes(value[:8], "big")
+    if value != value_of(key, version, len(value[8:])):
+        return "corrupt reads"
+    return "stale reads" if version < acknowledged_version else "correct reads"
