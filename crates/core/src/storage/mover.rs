@@ -16,6 +16,8 @@ use std::sync::Arc;
 use super::alloc::{self, Run, runs_of};
 use super::module::ModuleValue;
 
+/// The size of the two counts that precede the value in the allocation of an `Arc`.
+const COUNTS_BYTES: usize = 2 * size_of::<usize>();
 /// Allocations stay in a run whose utilization exceeds this percentage.
 const FULL_PERCENT: usize = 90;
 /// The window of each size class's moving average, in allocations.
@@ -143,6 +145,9 @@ impl Mover {
     pub(crate) fn relocate_arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
         const { assert!(align_of::<T>() <= align_of::<usize>()) };
         Arc::get_mut(arc)?;
+        if !has_known_layout(arc) {
+            return Arc::get_mut(arc);
+        }
         let owner = std::ptr::from_mut(arc);
         // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
         unsafe {
@@ -161,6 +166,9 @@ impl Mover {
             // An empty slice may be a static instead of an allocation.
             return None;
         }
+        if !has_known_layout(arc) {
+            return Arc::get_mut(arc);
+        }
         let owner = std::ptr::from_mut(arc);
         // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
         unsafe {
@@ -176,11 +184,10 @@ impl Mover {
     ///
     /// # Safety
     /// `value` must come from `Arc::into_raw` of a unique `Arc`, whose value has `bytes` bytes and at most the
-    /// alignment of a word.
+    /// alignment of a word. The `Arc` must satisfy `has_known_layout`.
     unsafe fn relocate_counted(&mut self, value: *const u8, bytes: usize) -> *const u8 {
-        const COUNTS_BYTES: usize = 2 * size_of::<usize>();
-        // SAFETY: std allocates a `repr(C)` struct of two counts and the value. It does not promise that layout, so a
-        // test below checks it.
+        // SAFETY: std allocates a `repr(C)` struct of two counts and the value. The caller has checked the value's
+        // offset, and a test below checks the size.
         unsafe {
             let layout = Layout::from_size_align_unchecked(COUNTS_BYTES + bytes, align_of::<usize>()).pad_to_align();
             let old = NonNull::new_unchecked(value.cast_mut()).sub(COUNTS_BYTES);
@@ -253,6 +260,15 @@ impl NodePlace {
             None => (self.tree + 1 < trees).then(|| NodePlace { tree: self.tree + 1, path: TreePath::default() }),
         }
     }
+}
+
+/// Does the value begin `COUNTS_BYTES` after the address that the `Arc` stores? std does not promise that, so a build
+/// with another layout leaves the allocation in place.
+fn has_known_layout<T: ?Sized>(arc: &Arc<T>) -> bool {
+    const { assert!(size_of::<Arc<T>>() == size_of::<*const T>()) };
+    // SAFETY: the `Arc` consists of one pointer, so its first word is initialized. The copy is never dereferenced.
+    let start: *const u8 = unsafe { std::mem::transmute_copy(arc) };
+    Arc::as_ptr(arc).addr().wrapping_sub(start.addr()) == COUNTS_BYTES
 }
 
 #[cfg(test)]
