@@ -5,6 +5,7 @@
 
 use crate::base::log;
 use crate::base::time::MonoTime;
+use crate::cluster::node::Nodes;
 use crate::config::{Config, OutputBufferLimit, OutputBufferLimits};
 use crate::replication::replicas::Replica;
 use crate::replication::retention::{Absent, Place};
@@ -47,22 +48,26 @@ pub(crate) fn retain_log_for(cx: &mut ReplicationContext<'_>, name: String, repl
 /// After a failover, these are its new master and the replicas that follow that master.
 pub(crate) fn release_former_replicas(cx: &mut ReplicationContext<'_>) {
     let Some(master) = cx.replication.master.as_deref() else { return };
-    let Some(up_since) = master.up_since else { return };
     if cx.replication.places.is_empty() || !master.is_up() {
         return;
     }
     let master_name = format!("{}:{}", master.host, master.port);
-    // Outside a cluster, a replica may continue to follow this server, so it gets time to reconnect.
-    let grace_us = if cx.cluster.is_some() { 0 } else { cx.config.repl_timeout.max(0) as u64 * SECOND_US };
-    let is_grace_over = cx.now.mono.since(up_since) >= grace_us;
+    // A replica that is down may return after a failback. Outside a cluster, it may also continue to follow this server.
+    let have_all_moved = cx.cluster.as_deref().is_some_and(|cluster| !has_replicas(cluster.nodes()));
     let failover_offset = cx.replication.second_repl_offset;
     cx.replication.places.retain(|place| {
         let Absent::Replica(name) = &place.absent else { return true };
         let is_master = name.replace(['[', ']'], "") == master_name;
         let left_before_failover = (place.offset.0 as i64) < failover_offset;
-        let follows_other_master = left_before_failover && is_grace_over;
+        let follows_other_master = left_before_failover && have_all_moved;
         !is_master && !follows_other_master
     });
+}
+
+/// Did any node name this one as its master when it was last heard from?
+fn has_replicas(nodes: &Nodes) -> bool {
+    let Some(myself) = nodes.find(&nodes.myself().id) else { return false };
+    nodes.replicas_of(myself).next().is_some()
 }
 
 /// Releases retained offsets that have expired, or that would make the log exceed the limit. `is_stuck` means that the
