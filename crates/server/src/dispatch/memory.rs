@@ -274,7 +274,7 @@ impl EvictionRun {
             }
             let has_evicted = evict_one(&mut server.keyspace, self.policy, self.limit);
             if !has_evicted {
-                if self.awaits_search(&server.keyspace) {
+                if self.awaits_search(server) {
                     return Room::Coming;
                 }
                 return result_without_victims(server, self.used.data, self.limit);
@@ -292,8 +292,12 @@ impl EvictionRun {
     }
 
     /// May writes continue while later runs search for the few evictable keys among blessed ones?
-    fn awaits_search(&self, keyspace: &Keyspace) -> bool {
-        let is_searching = self.policy.is_some() && keyspace.is_searching_for_victim();
+    fn awaits_search(&self, server: &Server) -> bool {
+        // A limit that was lowered to protect the process leaves no memory for an excess.
+        if server.memory.pressure.is_capped() {
+            return false;
+        }
+        let is_searching = self.policy.is_some() && server.keyspace.is_searching_for_victim();
         let excess_bytes = self.used.data.saturating_sub(self.limit);
         is_searching && excess_bytes <= self.limit / SEARCH_EXCESS_DIVISOR
     }
