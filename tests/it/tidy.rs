@@ -284,6 +284,14 @@ fn linux_only_calls_stay_in_platform() {
 }
 
 #[test]
+fn the_library_never_enables_the_freeing_of_templates() {
+    for (path, text) in sources() {
+        let is_allowed = ["src/main.rs", "src/internal.rs", "src/reactor/templates.rs"].contains(&path.as_str());
+        assert!(is_allowed || !text.contains("enable_template_freeing"), "{path}");
+    }
+}
+
+#[test]
 fn unsafe_code_stays_in_storage_ffi_and_sys() {
     let allowed = |name: &str| {
         name.starts_with("src/storage/")

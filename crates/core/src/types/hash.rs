@@ -27,9 +27,7 @@ pub enum HashRef<'a> {
     /// A small hash, packed as pairs or triples as `Stride` specifies.
     Packed(&'a [u8], Stride),
     /// A small hash whose field names are in a shared template. The bytes hold the packed values.
-    ///
-    /// In a process that runs the server's event loop, the template must not be used after its entry is changed or
-    /// freed. `Template::of` keeps it alive.
+    // The server's own code must not keep this reference beyond `'a`, because the `russet` program frees templates.
     Template(&'static Template, &'a [u8]),
     /// A large hash.
     Dict(&'a Dict),

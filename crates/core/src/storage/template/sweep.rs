@@ -1,4 +1,4 @@
-//! Frees unused templates. Only the reactor calls this, so a program that drives a `Node` itself keeps them all.
+//! Frees unused templates. Only the `russet` program does this. A program that uses the library keeps them all.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
