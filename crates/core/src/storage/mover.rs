@@ -161,7 +161,9 @@ impl Mover {
     /// Like `relocate_arc`, for a slice.
     pub(crate) fn relocate_arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]> {
         const { assert!(align_of::<T>() <= align_of::<usize>()) };
-        let len = Arc::get_mut(arc)?.len();
+        let slice = Arc::get_mut(arc)?;
+        let len = slice.len();
+        let bytes = size_of_val(slice);
         if len == 0 {
             // An empty slice may be a static instead of an allocation.
             return None;
@@ -173,7 +175,7 @@ impl Mover {
         // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
         unsafe {
             let old = Arc::into_raw(owner.read());
-            let new = self.relocate_counted(old.cast(), len * size_of::<T>());
+            let new = self.relocate_counted(old.cast(), bytes);
             owner.write(Arc::from_raw(std::ptr::slice_from_raw_parts(new.cast::<T>(), len)));
         }
         Arc::get_mut(arc)
