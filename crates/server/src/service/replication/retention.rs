@@ -52,7 +52,7 @@ pub(crate) fn release_former_replicas(cx: &mut ReplicationContext<'_>) {
         return;
     }
     let master_name = format!("{}:{}", master.host, master.port);
-    // A replica that is down may return after a failback. Outside a cluster, it may also continue to follow this server.
+    // A replica that is down may return after a failback. Outside a cluster, it may also keep following this server.
     let have_all_moved = cx.cluster.as_deref().is_some_and(|cluster| !has_replicas(cluster.nodes()));
     let failover_offset = cx.replication.second_repl_offset;
     cx.replication.places.retain(|place| {
