@@ -21,7 +21,6 @@ use crate::replication::failover::Failover;
 use crate::server::Server;
 use crate::server::disk_stall::{AofError, DiskWait, FileCall};
 
-use super::replication::replica;
 use super::sync_replication::proof;
 
 /// A file call is a stall once it has held replies for longer than this.
@@ -35,12 +34,9 @@ pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
     if was_healthy && server.held.is_empty() && error.is_none() {
         return;
     }
-    let has_lasting_error = error.is_some_and(|error| server.now.mono.since(error.since) > STALL_US);
-    if has_lasting_error {
-        // A master whose disk fails too sends no write at which this replica would disconnect.
-        replica::suspend_if_disk_fails(server);
-    }
-    let awaits_replacement = has_lasting_error && has_online_candidate(server) && !is_leaving_gracefully(server);
+    server.ext_mut().disk_stall.error = error;
+    let awaits_replacement =
+        has_lasting_error(server) && has_online_candidate(server) && !is_leaving_gracefully(server);
     let wait = current_wait(server, nodes_conf);
     let is_stalled = wait.is_some_and(|wait| server.now.mono.since(wait.since) > STALL_US);
     let is_silent = (is_stalled || awaits_replacement) && has_eligible_replica(server);
@@ -53,7 +49,6 @@ pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
              disk."
         ));
     }
-    state.error = error;
     state.wait = wait;
     state.is_silent = is_silent;
     if is_stalled {
@@ -80,6 +75,11 @@ pub fn has_eligible_replica(server: &Server) -> bool {
         Some(cluster) => cluster.is_replaceable(),
         None => !server.is_replica() && server.replication.replicas.iter().any(|(_, replica)| replica.is_online()),
     }
+}
+
+/// Has the AOF of this cluster node been failing for over a second under `appendfsync always`?
+pub(super) fn has_lasting_error(server: &Server) -> bool {
+    server.ext().disk_stall.error.is_some_and(|error| server.now.mono.since(error.since) > STALL_US)
 }
 
 /// Has an fsync been pending for over a second, for which this server's writers would have to wait?

@@ -13,7 +13,7 @@ use crate::dispatch::deliver;
 use crate::replication::master_link::Phase;
 use crate::server::{Action, Server};
 use crate::service::replication::{ReplicationContext, lost_data};
-use crate::service::snapshot;
+use crate::service::{disk_stall, snapshot};
 
 use self::ack::{acknowledge, connect_ack_link_if_due};
 use self::expire::expire_own_keys;
@@ -24,8 +24,8 @@ pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, disc
 pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
 pub use role::{drop_copy, follow, follow_moved, promote};
 pub(crate) use role::{follow_configured, restore_history};
+pub(crate) use stream::awaits_disk;
 pub use stream::{apply, has_more};
-pub(crate) use stream::{awaits_disk, suspend_if_disk_fails};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -35,6 +35,10 @@ pub fn cron(server: &mut Server) {
     if !server.replication.own_expiring.is_empty() {
         expire_own_keys(&mut server.replication, &mut server.keyspace, server.now.unix());
         deliver::after_command(server);
+    }
+    if disk_stall::has_lasting_error(server) {
+        // A master whose disk fails too sends no write at which this replica would disconnect.
+        stream::suspend_if_disk_fails(server);
     }
     if awaits_disk(server) {
         // Retry the failed save here: no writes arrive, so no save point would become due.

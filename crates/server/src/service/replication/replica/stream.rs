@@ -281,7 +281,7 @@ fn suspend_for_disk(server: &mut Server, error: &CommandError) {
 }
 
 /// Suspends replication during a persistence failure, without waiting for the master's next write.
-pub(crate) fn suspend_if_disk_fails(server: &mut Server) {
+pub(super) fn suspend_if_disk_fails(server: &mut Server) {
     let is_replicating = server.replication.master.as_ref().is_some_and(|master| !master.awaits_disk);
     if is_replicating && let Some(error) = disk_error(server) {
         suspend_for_disk(server, &error);
