@@ -913,16 +913,19 @@ pub fn cron(server: &mut Server) {
 }
 
 /// Takes back granted slots that the target has not claimed. After half the pause timeout, this node asks the other
-/// nodes about the slots. After another half it aborts the export, provided that a majority has answered.
+/// nodes about the slots. After another half it aborts the export, provided that a majority has answered. It
+/// waits only for those answers if the target has been replaced.
 fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) {
     let now = server.now;
     let timeout_us = pause_timeout_us(&server.config);
-    // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is final.
-    if now.mono.since(granted_at) < timeout_us / 2 {
-        return;
-    }
     let Some(cluster) = &mut server.cluster else { return };
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+    // A replaced target may have saved its claim. If it returned first, it would take the slots, perhaps without keys.
+    let is_urgent = is_target_replaced(cluster, export);
+    // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is final.
+    if !is_urgent && now.mono.since(granted_at) < timeout_us / 2 {
+        return;
+    }
     debug_assert!(export.paused_at.is_some(), "writes stay paused while slots are granted");
     if !cluster.is_up_to_date(now) {
         // This node may have been replaced while it was partitioned, so it asks again once it is up to date.
@@ -936,7 +939,8 @@ fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) 
     };
     let has_grant_expired = now.mono.since(granted_at) >= timeout_us;
     let has_awaited_answers = now.mono.since(asked_at) >= timeout_us / 2;
-    if !has_grant_expired || !has_awaited_answers {
+    let is_due = has_grant_expired && has_awaited_answers;
+    if !is_due && !is_urgent {
         return;
     }
     // If a majority has answered, this takes a new epoch, which wins against a claim that the target has not announced.
@@ -944,6 +948,14 @@ fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) 
     if is_taken_back {
         abort(server, number, UNPAUSED_EARLY);
     }
+}
+
+/// Is the target down, and has another master of its shard taken over all its announced slots?
+fn is_target_replaced(cluster: &Cluster, export: &Export) -> bool {
+    let nodes = cluster.nodes();
+    let Some(target) = nodes.find(&export.about.target).and_then(|key| nodes.get(key)) else { return false };
+    let has_successor = nodes.iter().any(|(_, node)| node.is_voter() && node.shard_id == target.shard_id);
+    target.is_suspect() && !target.is_voter() && has_successor
 }
 
 fn pause_timeout_us(config: &Config) -> u64 {
