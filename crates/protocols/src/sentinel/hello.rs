@@ -131,8 +131,11 @@ impl Sentinel {
         master.config_epoch = hello.config_epoch;
         self.needs_save = true;
         let Some(master) = self.masters.get(&hello.name) else { return };
+        let has_moved = !self.names.is_same(&master.address, &hello.master);
+        // A later failover may have restored the master that this sentinel is still replacing.
+        let is_own_promotion_undone = !self.names.is_same(master.current_address(), &hello.master);
         // A stale DNS record may have made the promoted replica look like the old master.
-        if !self.names.is_same(&master.address, &hello.master) || master.duplicates.contains_key(&hello.master) {
+        if has_moved || is_own_promotion_undone || master.duplicates.contains_key(&hello.master) {
             let old = master.address.clone();
             let text = master.sentinel_text(&hello.id, &self.names);
             self.emit_event(&hello.name, "+config-update-from", &text);
