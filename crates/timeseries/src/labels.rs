@@ -30,7 +30,7 @@ struct Matcher {
 #[derive(Default)]
 pub struct LabelIndex(BTreeMap<Vec<u8>, BTreeSet<Key>>);
 
-/// One key under one term of the index.
+/// An entry of the label index: a term, and a key that has it.
 #[derive(Clone, Debug, Default)]
 pub struct IndexEntry {
     term: Vec<u8>,

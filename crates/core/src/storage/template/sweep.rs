@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::{OWNERS, TEMPLATES, bytes_of, lock};
 
-/// One call of `free_unused_templates` stops after freeing this many names, because the event loop waits for it.
+/// The number of freed names after which `free_unused_templates` returns, because it runs on the event loop.
 const FREED_NAMES_MAX: usize = 16 * 1024;
 
 /// Frees templates that have no owner.

@@ -38,7 +38,7 @@ pub(super) fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
 }
 
 /// Deletes keys in slots that other nodes own, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
-/// That request does not wait until this node's role is certain, but a fenced master never deletes keys.
+/// A complete deletion does not wait until this node's role is certain. A fenced master never deletes keys.
 pub(super) fn delete_leftovers(server: &mut Server, budget_us: u64) {
     if server.is_replica() {
         // A replica deletes no leftover keys itself, because its master propagates the deletions.
