@@ -1,6 +1,8 @@
 //! Checks the manual against the server: its shell examples run, and its generated pages are current.
 
 mod examples;
+mod info_fields;
+mod library;
 mod reference;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");

@@ -1,4 +1,4 @@
-//! The pages generated from the command and directive tables. `RUSSET_REWRITE=1` regenerates them.
+//! The pages generated from the tables of commands, directives and INFO fields. `RUSSET_REWRITE=1` regenerates them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use russet::config::{Config, DIRECTIVES, Directive, Flags, Shape};
 use russet::server::CommandTable;
 use russet::spec::{ArgKind, Argument, CommandInfo, Group};
 
-use super::{ROOT, RUSSET};
+use super::{ROOT, RUSSET, info_fields};
 use crate::environment;
 use crate::server::Server;
 
@@ -75,6 +75,32 @@ fn the_list_of_ignored_directives_is_current() {
         }
     }
     check("docs/ignored-directives.md", &text);
+}
+
+#[test]
+fn the_info_reference_is_current() {
+    let rows = info_fields::rows();
+    let sections: Vec<_> = rows.chunk_by(|one, next| one.section == next.section).collect();
+    let mut text = contents(sections.iter().map(|section| section[0].section));
+    for section in sections {
+        text += &format!("\n## {}\n\n| field | meaning |\n|---|---|\n", section[0].section);
+        for row in section {
+            let note = match row.origin {
+                "redis" => "",
+                "valkey" => " **From Valkey.**",
+                "russet" => " **Russet only.**",
+                other => panic!("unknown origin {other}"),
+            };
+            text += &format!("| `{}` | {}{note} |\n", row.names.join("`, `"), cell(row.meaning));
+        }
+    }
+    check("docs/info.md", &text);
+}
+
+#[test]
+fn the_library_page_shows_the_tested_example() {
+    let page = fs::read_to_string(format!("{ROOT}/docs/library.md")).expect("the page");
+    assert!(page.contains(include_str!("library.rs")), "copy tests/system/manual/library.rs into docs/library.md");
 }
 
 #[test]
