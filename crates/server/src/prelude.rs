@@ -12,6 +12,7 @@ use crate::resp::{CommandError, Output};
 use crate::server::client::ext::ClientExt;
 use crate::server::ext::ServerExt;
 use crate::server::memory::Memory;
+use crate::server::migrate::Migrations;
 use crate::server::overload::Users;
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, Clients, DataContext, Propagation, Server};
@@ -67,5 +68,8 @@ russet_core::workspace_methods! {
     }
     UsersMethods for Users {
         fn has_timeouts(self: &Self, now: MonoTime) -> bool;
+    }
+    MigrationsMethods for Migrations {
+        fn note_written(self: &mut Self, number: u64, bytes: usize);
     }
 }

@@ -6,6 +6,7 @@ mod defrag;
 mod failover;
 mod growing_hashes;
 mod keyspace;
+mod migrate;
 mod repetitions;
 mod scripts;
 mod tag_sets;

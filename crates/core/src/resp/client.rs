@@ -86,6 +86,11 @@ fn parse(stream: &[u8], depth: usize, bulk_bytes_max: usize) -> Result<Option<(R
 
 /// Appends a request.
 pub fn write_request(out: &mut Vec<u8>, words: &[&[u8]]) {
+    /// An upper bound of the bytes that frame a word or a request.
+    const FRAME_BYTES_MAX: usize = 16;
+    // Without this, the line end after a long word would double the buffer.
+    let word_bytes: usize = words.iter().map(|word| word.len() + FRAME_BYTES_MAX).sum();
+    out.reserve(FRAME_BYTES_MAX + word_bytes);
     out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {
         out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());

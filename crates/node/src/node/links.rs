@@ -9,6 +9,7 @@ use russet_server::internal::task::{self, SearchContext};
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
+use crate::prelude::*;
 use crate::server::proxy::{Proxy, View};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
@@ -53,6 +54,7 @@ impl Node {
         match (link.owner, &mut self.server.cluster) {
             (LinkOwner::Bus, Some(cluster)) => cluster.handle_sent(link, bytes),
             (LinkOwner::Migration, _) => {
+                self.server.migrations.note_written(link.number, bytes);
                 migrate::link_sent(&mut self.server.migrations, self.server.now.mono, link.number)
             }
             (LinkOwner::Proxy, _) => self.server.proxy.handle_sent(link.number, bytes),

@@ -242,8 +242,7 @@ impl Server {
         // `clients.peer` is the output buffered for replicas and other nodes.
         add(Account::Replication, self.replication_bytes() + clients.peer);
         add(Account::Aof, self.persistence.aof.writer.as_ref().map_or(0, |writer| writer.memory_bytes()));
-        let migrate_connections = &self.migrations.ways;
-        if !self.slot_moves.exports.is_empty() || !migrate_connections.is_empty() {
+        if !self.slot_moves.exports.is_empty() || !self.migrations.unsent.is_empty() {
             add(Account::SlotMigration, self.slot_moves.memory_bytes() + self.migrations.memory_bytes());
         }
         let tables = self.tracking.memory_bytes() + self.pubsub.memory_bytes() + self.blocking.memory_bytes();

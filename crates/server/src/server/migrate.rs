@@ -6,6 +6,7 @@ use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
+use crate::storage::alloc::good_size;
 
 use super::client::ClientId;
 
@@ -108,11 +109,45 @@ impl InFlight {
     }
 }
 
+/// The buffers that a connection has yet to write. Each stays allocated until its last byte is written.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentOutput {
+    buffers: VecDeque<BufferSize>,
+    /// The bytes of the first buffer that have been written.
+    written: usize,
+    allocated: usize,
+}
+
+#[derive(Debug)]
+struct BufferSize {
+    len: usize,
+    allocated: usize,
+}
+
+impl UnsentOutput {
+    pub(crate) fn push(&mut self, buffer: &Vec<u8>) {
+        let allocated = good_size(buffer.capacity());
+        self.allocated += allocated;
+        self.buffers.push_back(BufferSize { len: buffer.len(), allocated });
+    }
+
+    /// Records that this many more bytes have been written.
+    fn advance(&mut self, bytes: usize) {
+        self.written += bytes;
+        while let Some(buffer) = self.buffers.pop_front_if(|buffer| buffer.len <= self.written) {
+            self.written -= buffer.len;
+            self.allocated -= buffer.allocated;
+        }
+    }
+}
+
 /// All transfers.
 #[derive(Debug, Default)]
 pub struct Migrations {
     /// The connections to target servers, by link number.
     pub ways: BTreeMap<u64, Way>,
+    /// The output of each connection, by link number. It may outlive its request, which a target can refuse early.
+    pub(crate) unsent: BTreeMap<u64, UnsentOutput>,
     pub in_flight: InFlight,
     /// Slots whose missing keys may still arrive (`service::cluster::repair`), each with the time when a key last
     /// arrived.
@@ -130,10 +165,16 @@ pub struct Migrations {
 }
 
 impl Migrations {
-    /// An upper bound of the memory of the values that MIGRATE is sending.
+    /// The memory of the requests that MIGRATE is sending.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let of = |sent: &Sent| if let Sent::Restore { bytes, .. } = sent { *bytes } else { 0 };
-        self.ways.values().flat_map(|way| &way.sent).map(of).sum()
+        self.unsent.values().map(|output| output.allocated).sum()
+    }
+
+    /// Records that the connection with this link number has written more bytes.
+    pub(crate) fn note_written(&mut self, number: u64, bytes: usize) {
+        if let Some(output) = self.unsent.get_mut(&number) {
+            output.advance(bytes);
+        }
     }
 
     /// Allocates a new number for a link or a transfer.

@@ -130,6 +130,7 @@ fn resume(server: &mut Server, number: u64) {
             );
         }
         if !bytes.is_empty() {
+            server.migrations.unsent.entry(number).or_default().push(&bytes);
             server.actions.push(Action::Send { link: link(number), bytes });
         }
         let Some(way) = server.migrations.ways.get_mut(&number) else { break };
@@ -306,6 +307,7 @@ fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
 
 /// Handles a connection that broke or could not be established.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
+    server.migrations.unsent.remove(&number);
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     if way.is_reused && !way.transfers.is_empty() && way.received.is_empty() {
         // The target may have closed an idle connection. Send the same keys on a new one.
@@ -376,6 +378,9 @@ fn mark_in_doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluste
 
 /// Aborts transfers whose target has been silent for too long, and closes idle connections.
 pub fn cron(server: &mut Server) {
+    // The output of a connection that this module has closed stays allocated until the end of that turn.
+    let Migrations { unsent, ways, .. } = &mut server.migrations;
+    unsent.retain(|number, _| ways.contains_key(number));
     if server.migrations.ways.is_empty() {
         return;
     }
