@@ -46,6 +46,8 @@ struct ClockState {
     start: Instant,
     /// The rate of the CPU's cycle counter, in cycles per microsecond; zero if the counter cannot be trusted.
     cycles_per_us: u64,
+    /// The inverse of that rate in units of 2^-64, rounded down. A division would cost more than reading the counter.
+    us_per_cycle: u64,
     /// The last reading of the system clock, in microseconds. The next field is the cycle counter's value at that
     /// moment.
     us: Cell<u64>,
@@ -67,9 +69,14 @@ impl Clock {
     pub fn new() -> Clock {
         let start = Instant::now();
         let cycles_per_us = if sys::has_steady_cycles() { measure_cycles_per_us() } else { 0 };
-        Clock {
-            state: Rc::new(ClockState { start, cycles_per_us, us: Cell::new(1), cycles: Cell::new(sys::cycles()) }),
-        }
+        Clock::counting_from(start, sys::cycles(), cycles_per_us)
+    }
+
+    /// A clock whose cycle counter had the value `cycles` at `start`.
+    fn counting_from(start: Instant, cycles: u64, cycles_per_us: u64) -> Clock {
+        let us_per_cycle = u64::MAX.checked_div(cycles_per_us).unwrap_or(0);
+        let state = ClockState { start, cycles_per_us, us_per_cycle, us: Cell::new(1), cycles: Cell::new(cycles) };
+        Clock { state: Rc::new(state) }
     }
 
     /// Microseconds since the program started. The value is never zero and never decreases.
@@ -80,7 +87,8 @@ impl Clock {
             return state.start.elapsed().as_micros() as u64 + 1;
         }
         // If the counter has gone backwards, the wrapped difference is huge, so the system clock is read.
-        let passed = sys::cycles().wrapping_sub(state.cycles.get()) / state.cycles_per_us;
+        let cycles = sys::cycles().wrapping_sub(state.cycles.get());
+        let passed = ((u128::from(cycles) * u128::from(state.us_per_cycle)) >> 64) as u64;
         if passed > COUNTED_US_MAX {
             return self.read_system_us();
         }
@@ -509,14 +517,15 @@ pub(super) fn set_oom_score(config: &Config, is_replica: bool) -> Result<(), Str
     })
 }
 
-#[cfg(test)]
+// Only x86-64 uses a cycle counter.
+#[cfg(all(test, target_arch = "x86_64"))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_counter_that_runs_fast_does_not_make_time_go_back() {
-        let (start, cycles) = (Instant::now(), Cell::new(sys::cycles()));
-        let clock = Clock { state: Rc::new(ClockState { start, cycles_per_us: 100, us: Cell::new(1), cycles }) };
+        let start = Instant::now();
+        let clock = Clock::counting_from(start, sys::cycles(), 100);
         let mut previous = 0;
         while previous < 2 * COUNTED_US_MAX {
             let now = clock.mono_us();
@@ -527,8 +536,8 @@ mod tests {
 
     #[test]
     fn the_lead_of_a_counter_that_runs_fast_does_not_accumulate() {
-        let (start, cycles) = (Instant::now(), Cell::new(sys::cycles()));
-        let clock = Clock { state: Rc::new(ClockState { start, cycles_per_us: 100, us: Cell::new(1), cycles }) };
+        let start = Instant::now();
+        let clock = Clock::counting_from(start, sys::cycles(), 100);
         let mut previous = 0;
         while previous < 2 * COUNTED_US_MAX {
             let now = clock.now().mono.0;
@@ -540,15 +549,9 @@ mod tests {
 
     #[test]
     fn a_counter_that_jumps_moves_no_clock() {
-        let state = |cycles| ClockState {
-            start: Instant::now(),
-            cycles_per_us: 1000,
-            us: Cell::new(1),
-            cycles: Cell::new(cycles),
-        };
         // Simulate a cycle counter that has jumped far ahead, and one that has gone backwards, as after a reset.
         for cycles in [sys::cycles().wrapping_sub(u64::MAX / 2), sys::cycles().wrapping_add(1 << 40)] {
-            let clock = Clock { state: Rc::new(state(cycles)) };
+            let clock = Clock::counting_from(Instant::now(), cycles, 1000);
             let first = clock.mono_us();
             assert!(first < 10_000_000, "{first}");
             assert!(clock.now().mono.0 >= first && clock.mono_us() < 10_000_000);
