@@ -200,3 +200,28 @@ fn hashes_become_templates_if_the_directives_ask_for_it() {
     run(&mut node, "> CONFIG SET hash-rdb-load-min-template-entries 4\nOK\n> DEBUG RELOAD\nOK\n> DEBUG RELOAD\nOK");
     run(&mut node, "> OBJECT ENCODING four:99\ntemplate-listpack\n> HMGET four:99 too auto\n[c a]");
 }
+
+fn memory_usage(node: &mut TestNode, arguments: &str) -> f64 {
+    let reply = node.ask(&format!("MEMORY USAGE {arguments}"));
+    reply.strip_prefix("(int) ").expect("an integer").parse().expect("a number")
+}
+
+#[test]
+fn a_sampled_memory_usage_is_close_to_the_exact_one() {
+    for command in ["'RPUSH', 'k'", "'SADD', 'k'", "'HSET', 'k', i", "'ZADD', 'k', i", "'XADD', 'k', '*', 'f'"] {
+        let mut node = TestNode::new(&[]);
+        node.ask(&format!("EVAL \"for i = 10000, 30000 do redis.call({command}, 'element:' .. i) end\" 0"));
+        let ratio = memory_usage(&mut node, "k") / memory_usage(&mut node, "k SAMPLES 0");
+        assert!((0.75..1.25).contains(&ratio), "{command}: {ratio}");
+    }
+}
+
+#[test]
+fn memory_usage_without_sampling_finds_a_single_large_element() {
+    let mut node = TestNode::new(&[]);
+    node.ask("EVAL \"for i = 1, 50000 do redis.call('ZADD', 'k', i, i) end\" 0");
+    let before = memory_usage(&mut node, "k SAMPLES 0");
+    node.ask("EVAL \"redis.call('ZADD', 'k', 45000, string.rep('x', 1000000))\" 0");
+    let growth = memory_usage(&mut node, "k SAMPLES 0") - before;
+    assert!((1e6..1.1e6).contains(&growth), "{growth}");
+}

@@ -1,6 +1,7 @@
 //! Methods that Russet's other crates call, but that are not part of the library. Each is a `pub(crate)` method of its
 //! type, and is documented there. Each crate's prelude includes those of the crates below it.
 
+use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -85,6 +86,7 @@ workspace_methods! {
     }
     ObjectMethods for Object {
         fn prefetch_elements(self: &Self, names: &[&[u8]]);
+        fn sampled_bytes(self: &Self, samples: NonZeroUsize) -> usize;
     }
     OutputMethods for Output {
         fn borrowed_bytes(self: &Self) -> usize;

@@ -226,18 +226,24 @@ impl<S: Segment> Directory<S> {
 
     /// Bytes of all allocations: exact up to a few hundred segments, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
+        self.sampled_bytes(MEMORY_SAMPLES)
+    }
+
+    /// Like `memory_bytes`, from at most `samples` segments.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
         let mut bytes = 0;
         let mut elements = 0;
         let mut segments = 0;
-        for segment in self.segments_from(0).take(MEMORY_SAMPLES) {
+        for segment in self.segments_from(0) {
             bytes += segment.memory_bytes() + size_of::<Child<S>>() + size_of::<u64>() + 2;
             elements += segment.count();
             segments += 1;
+            // Empty segments alone allow no extrapolation.
+            if segments >= samples && elements > 0 {
+                return (bytes as u128 * u128::from(self.len) / elements as u128) as usize;
+            }
         }
-        if segments < MEMORY_SAMPLES || elements == 0 {
-            return bytes;
-        }
-        (bytes as u128 * u128::from(self.len) / elements as u128) as usize
+        bytes
     }
 
     /// Panics if an invariant is violated. Calls `check(segment, hash, depth)` for each segment, which covers the

@@ -1,5 +1,7 @@
 //! Values that are too large to be stored inline in their entry: one box per key, which points to shared nodes.
 
+use std::num::NonZeroUsize;
+
 use super::Shared;
 use super::array::Array;
 use super::dict::Dict;
@@ -112,7 +114,7 @@ impl Object {
         }
     }
 
-    /// Bytes of all allocations of this value, for MEMORY USAGE.
+    /// Bytes of all allocations of this value. For a large collection, it is estimated from up to a few hundred nodes.
     pub fn memory_bytes(&self) -> usize {
         let own = size_of::<Object>();
         own + match self {
@@ -124,6 +126,20 @@ impl Object {
             Object::Array(array) => array.memory_bytes(),
             Object::Module(value) => value.memory_bytes(),
         }
+    }
+
+    /// Like `memory_bytes`, from about `samples` nodes of a collection.
+    pub(crate) fn sampled_bytes(&self, samples: NonZeroUsize) -> usize {
+        let samples = samples.get();
+        let collection_bytes = match self {
+            Object::List(list) => list.sampled_bytes(samples),
+            Object::Dict(dict) => dict.sampled_bytes(samples),
+            Object::Zset(zset) => zset.sampled_bytes(samples),
+            Object::Stream(stream) => stream.sampled_bytes(samples),
+            Object::Array(array) => array.sampled_bytes(samples),
+            Object::Blob(_) | Object::Module(_) => return self.memory_bytes(),
+        };
+        size_of::<Object>() + collection_bytes
     }
 }
 

@@ -17,8 +17,8 @@ const FANOUT: usize = if cfg!(test) { 8 } else { 128 };
 const FANOUT_MIN: usize = FANOUT / 4;
 /// A node's capacity grows by at most this many items, so that a map's memory hardly depends on the order of insertion.
 const GROWTH_MAX: usize = FANOUT / 8;
-/// The number of leaves sampled to estimate the memory of a map.
-const MEMORY_SAMPLES: usize = 64;
+/// The number of leaves sampled to estimate the memory of a map. Few suffice, because all items have the same size.
+const MEMORY_SAMPLES: usize = 4;
 
 /// A map in order of its keys.
 #[derive(Clone)]

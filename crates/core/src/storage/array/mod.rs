@@ -292,9 +292,14 @@ impl Array {
 
     /// The total size of all allocations. It is exact for an array with few slices, and estimated otherwise.
     pub fn memory_bytes(&self) -> usize {
-        let shown = self.slices.iter().take(MEMORY_SAMPLES);
+        self.sampled_bytes(MEMORY_SAMPLES)
+    }
+
+    /// Like `memory_bytes`, from at most `samples` slices.
+    pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
+        let shown = self.slices.iter().take(samples);
         let slices: usize = shown.map(|(_, slice)| slice.memory_bytes() + size_of::<Slice>() + 8).sum();
-        let seen = self.slices.len().clamp(1, MEMORY_SAMPLES);
+        let seen = self.slices.len().min(samples).max(1);
         let all = slices as u128 * self.slices.len() as u128 / seen as u128;
         size_of::<Array>() + self.slices.memory_bytes() + all as usize + self.long_bytes as usize
     }

@@ -289,6 +289,12 @@ impl Dict {
         size_of::<Dict>() + self.directory.memory_bytes() + self.due.as_ref().map_or(0, |due| due.memory_bytes())
     }
 
+    /// Like `memory_bytes`, from at most `samples` segments.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
+        let due_bytes = self.due.as_ref().map_or(0, |due| due.sampled_bytes(samples));
+        size_of::<Dict>() + self.directory.sampled_bytes(samples) + due_bytes
+    }
+
     /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         let mut expiring = 0;

@@ -347,10 +347,15 @@ impl Stream {
     /// The total size of all allocations. It is exact for a stream with few nodes, and otherwise extrapolated from a
     /// sample.
     pub fn memory_bytes(&self) -> usize {
+        self.sampled_bytes(MEMORY_SAMPLES)
+    }
+
+    /// Like `memory_bytes`, from at most `samples` nodes at each end.
+    pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
         // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();
-        let first = all.min(MEMORY_SAMPLES);
-        let last = all.saturating_sub(MEMORY_SAMPLES).min(MEMORY_SAMPLES);
+        let first = all.min(samples);
+        let last = all.saturating_sub(samples).min(samples);
         let from_end = self.nodes.iter_back_from(Bound::Unbounded::<&StreamId>).take(last);
         let sampled = self.nodes.iter().take(first).chain(from_end);
         let bytes: usize = sampled.map(|(_, node)| node.memory_bytes()).sum();

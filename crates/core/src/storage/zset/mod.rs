@@ -210,6 +210,11 @@ impl Zset {
         size_of::<Zset>() + self.tree.memory_bytes() + self.index.memory_bytes()
     }
 
+    /// Like `memory_bytes`, from at most `samples` nodes of the tree and of the index.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
+        size_of::<Zset>() + self.tree.sampled_bytes(samples) + self.index.sampled_bytes(samples)
+    }
+
     /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         self.tree.check_invariants();

@@ -129,6 +129,11 @@ impl ScoreIndex {
         self.directory.memory_bytes()
     }
 
+    /// Like `memory_bytes`, from at most `samples` segments.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
+        self.directory.sampled_bytes(samples)
+    }
+
     /// Panics if an invariant of the structure is violated.
     pub fn check_invariants(&self) {
         self.directory.check_invariants(&mut |segment, prefix, depth| segment.check_invariants(prefix, depth));

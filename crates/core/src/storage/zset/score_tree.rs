@@ -16,7 +16,7 @@ use crate::storage::shared::Shared;
 const CHILDREN_MAX: usize = 128;
 const CHILDREN_SPARSE: usize = CHILDREN_MAX / 4;
 /// The number of leaves sampled to estimate the memory of a tree.
-const MEMORY_SAMPLES: u64 = 256;
+const MEMORY_SAMPLES: usize = 256;
 
 /// An ordered set of members with scores. Scores must not be NaN; 0 and -0 are equal. A member may occur with several
 /// scores: `Zset` is responsible for keeping members unique.
@@ -277,6 +277,11 @@ impl ScoreTree {
 
     /// Bytes of all allocations: exact up to a few hundred leaves, and otherwise extrapolated from a sample.
     pub fn memory_bytes(&self) -> usize {
+        self.sampled_bytes(MEMORY_SAMPLES)
+    }
+
+    /// Like `memory_bytes`, from at most `samples` leaves.
+    pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
         let per_leaf = size_of::<Node>() + 2 * size_of::<u64>() + size_of::<Box<[u8]>>();
         let mut bytes = 0;
         let mut seen = 0;
@@ -287,7 +292,7 @@ impl ScoreTree {
             seen += leaf.count() as u64;
             leaves += 1;
             let next = rank + (leaf.count() - index) as u64;
-            if leaves >= MEMORY_SAMPLES {
+            if leaves >= samples {
                 return (bytes as u128 * u128::from(self.len) / u128::from(seen.max(1))) as usize;
             }
             rank = next;

@@ -1,6 +1,9 @@
 //! MEMORY: reports on memory usage.
 
+use std::num::NonZeroUsize;
+
 use crate::keyspace::{Db, DbIndex};
+use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::Args;
 use crate::server::metrics::info::{MemoryUse, excess, human, ratio};
@@ -149,7 +152,7 @@ fn memory_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("STATS", &["Reports a breakdown of memory usage."]),
             (
                 "USAGE <key> [SAMPLES <count>]",
-                &["Estimates the bytes that a key and its value use. SAMPLES has no effect."],
+                &["Estimates the bytes that a key and its value use. SAMPLES is 5 by default; 0 means all."],
             ),
         ],
     );
@@ -315,28 +318,29 @@ const MEMORY_USAGE: Command = Command {
     handler: Handler::Server(memory_usage),
 };
 fn memory_usage(cx: &mut ServerContext<'_>) -> CommandResult {
+    const SAMPLES_DEFAULT: usize = 5;
+    let mut samples = SAMPLES_DEFAULT;
     let mut args = Args::new(cx.argv, 3);
     while args.left() > 0 {
-        // A value's size is known without sampling, so SAMPLES is only validated.
         if !args.take_word("samples") || args.left() == 0 {
             return Err(CommandError::Syntax);
         }
-        if args.integer()? < 0 {
-            return Err(CommandError::Syntax);
-        }
+        samples = usize::try_from(args.integer()?).map_err(|_| CommandError::Syntax)?;
     }
+    // SAMPLES 0 measures every node that holds elements.
+    let samples = NonZeroUsize::new(samples).unwrap_or(NonZeroUsize::MAX);
     let db = cx.db_index();
     match cx.server.keyspace.db(db).peek(cx.argv[2]) {
-        Some(entry) => cx.reply.int(usage(entry) as i64),
+        Some(entry) => cx.reply.int(usage(entry, samples) as i64),
         None => cx.reply.null(),
     }
     Ok(Outcome::Done)
 }
 
-/// Bytes of an entry and its value.
-fn usage(entry: EntryRef<'_>) -> usize {
+/// Bytes of an entry and its value. A sample is a node of a collection, which usually holds dozens of elements.
+fn usage(entry: EntryRef<'_>, samples: NonZeroUsize) -> usize {
     let value = match entry.value() {
-        Value::Object(object) => object.memory_bytes(),
+        Value::Object(object) => object.sampled_bytes(samples),
         Value::Int(_) | Value::Bytes(_) | Value::Compressed(_) => 0,
     };
     Db::entry_overhead(entry) + value
