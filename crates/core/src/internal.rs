@@ -23,6 +23,7 @@ pub use crate::storage::headroom::Headroom;
 pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, widened};
 pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
+pub use crate::storage::stream::lookup::EntryLookup;
 pub use crate::storage::template::sweep::free_unused_templates;
 pub use crate::types::bit_operation::combine_bits;
 pub use crate::types::geo_circle::Circle;

@@ -9,6 +9,7 @@
 mod additions;
 mod group;
 mod id;
+pub(crate) mod lookup;
 mod node;
 
 use std::ops::Bound;

@@ -2,6 +2,8 @@
 
 use std::ops::Bound;
 
+use russet_core::internal::EntryLookup;
+
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::keyspace::Notify;
@@ -282,9 +284,9 @@ fn reply_claimed(cx: &mut DataContext<'_>, key: &[u8], claimed: &[Claimed], just
     let given = || claimed.iter().filter(|claimed| claimed.dropped_from.is_none());
     reply.array(given().count());
     let entry = db.view(key);
-    let stream = entry.and_then(stream::read);
+    let mut entries = entry.and_then(stream::read).map(EntryLookup::new);
     for claimed in given() {
-        match stream.and_then(|stream| stream.get(claimed.id)) {
+        match entries.as_mut().and_then(|entries| entries.get(claimed.id)) {
             Some(entry) if !just_id => reply_entry(reply, entry),
             _ => reply_id(reply, claimed.id),
         }
@@ -374,13 +376,14 @@ fn claim_from(
     let mut attempts = count.saturating_mul(ATTEMPTS_FACTOR);
     let mut pending = group.pending().iter_from(Bound::Included(&from));
     let mut next = StreamId::MIN;
+    let mut entries = EntryLookup::new(stream);
     for (&id, old) in &mut pending {
         if attempts == 0 || results.claimed.len() == count {
             next = id;
             break;
         }
         attempts -= 1;
-        if stream.get(id).is_none() {
+        if entries.get(id).is_none() {
             let dropped_from = Some(old.consumer.clone().unwrap_or_else(|| owner.clone()));
             let time = old.delivered_at();
             let deliveries = old.deliveries;

@@ -2,6 +2,8 @@
 
 use std::ops::Bound;
 
+use russet_core::internal::EntryLookup;
+
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::base::time::UnixMillis;
@@ -461,11 +463,12 @@ fn write_history(
     let group = stream.group(group);
     let consumer = group.and_then(|group| group.consumer(owner.bytes()));
     if let (Some(group), Some(consumer)) = (group, consumer) {
+        let mut entries = EntryLookup::new(stream);
         for (&id, ()) in consumer.pending().iter_from(Bound::Excluded(&after)).take(count) {
             if budget.is_exhausted(reply) {
                 break;
             }
-            match stream.get(id) {
+            match entries.get(id) {
                 Some(entry) => {
                     reply_entry(reply, entry);
                     let deliveries = group.pending().get(&id).map_or(0, |pending| pending.deliveries);
@@ -552,9 +555,10 @@ fn claimable<'s>(
     let latest = options.claim.map_or(i64::MIN, |min_idle| now.saturating_sub(min_idle));
     let is_asked = options.claim.is_some();
     let in_line = group.by_time().iter().take_while(move |((time, _), ())| is_asked && *time <= latest.max(-1));
+    let mut entries = EntryLookup::new(stream);
     in_line.filter_map(move |((_, id), ())| {
         let pending = group.pending().get(id)?;
-        Some((stream.get(*id)?, pending.delivered_at(), pending.deliveries))
+        Some((entries.get(*id)?, pending.delivered_at(), pending.deliveries))
     })
 }
 
