@@ -69,6 +69,18 @@ pub fn merge_hyperloglog(union: &mut [u8], bytes: &[u8]) -> Result<(), crate::ty
     crate::types::hyperloglog::merge(union, bytes)
 }
 
+/// Raises each register of the HyperLogLog `bytes` to its value in `registers`.
+///
+/// # Errors
+/// If that is corrupt.
+pub fn raise_hyperloglog(
+    bytes: &mut Vec<u8>,
+    registers: &[u8],
+    sparse_max: usize,
+) -> Result<(), crate::types::hyperloglog::Invalid> {
+    crate::types::hyperloglog::raise_all(bytes, registers, sparse_max)
+}
+
 /// A dense HyperLogLog with the header of `old` and these registers.
 pub fn dense_hyperloglog(old: &[u8], registers: &[u8]) -> Vec<u8> {
     crate::types::hyperloglog::dense(old, registers)

@@ -23,6 +23,19 @@ pub(crate) fn raise_to_sixes(values: &mut [u8], packed: &[u8]) {
     portable::raise_to_sixes(values, packed);
 }
 
+/// Stores `values`, which are below 64, in six bits each. The layout is the one that `raise_to_sixes` reads. The number
+/// of values must be a multiple of eight.
+pub(crate) fn pack_sixes(packed: &mut [u8], values: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_available() {
+        // SAFETY: the CPU has AVX2.
+        let done = unsafe { avx2::pack_sixes(packed, values) };
+        portable::pack_sixes(&mut packed[done / 4 * 3..], &values[done..]);
+        return;
+    }
+    portable::pack_sixes(packed, values);
+}
+
 /// How often each value of the low six bits occurs.
 pub(crate) fn histogram(values: &[u8]) -> [u32; 64] {
     #[cfg(target_arch = "x86_64")]
@@ -79,6 +92,16 @@ mod portable {
             for (value, other) in four.iter_mut().zip([a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2]) {
                 *value = (other & 63).max(*value);
             }
+        }
+    }
+
+    pub(super) fn pack_sixes(packed: &mut [u8], values: &[u8]) {
+        for (six, eight) in packed.as_chunks_mut::<6>().0.iter_mut().zip(values.as_chunks().0) {
+            // Close the gaps within pairs of values, then within fours, then between the halves.
+            let ones = u64::from_le_bytes(*eight);
+            let pairs = ones & 0x003f_003f_003f_003f | ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+            let fours = pairs & 0x0000_0fff_0000_0fff | pairs >> 4 & 0x00ff_f000_00ff_f000;
+            six.copy_from_slice(&(fours & 0xff_ffff | fours >> 32 << 24).to_le_bytes()[..6]);
         }
     }
 
@@ -169,6 +192,26 @@ mod avx2 {
         done
     }
 
+    /// Returns the number of values that it has handled. It may overwrite eight bytes beyond them.
+    #[target_feature(enable = "avx2")]
+    pub(super) fn pack_sixes(packed: &mut [u8], values: &[u8]) -> usize {
+        // These select the three low bytes of each lane of 32 bits, and then the twelve low bytes of each half.
+        let lanes = load(&std::array::from_fn(|index| (index % 16 / 3 * 4 + index % 16 % 3) as u8));
+        let halves = _mm256_setr_epi32(0, 1, 2, 4, 5, 6, 0, 0);
+        let mut done = 0;
+        for block in values.as_chunks().0 {
+            let Some(target) = packed[done / 4 * 3..].first_chunk_mut() else { break };
+            // Each multiply-add joins two neighbors: first as `a + 64 * b`, and then as `a + 4096 * b`.
+            let pairs = _mm256_maddubs_epi16(load(block), _mm256_set1_epi16(64 << 8 | 1));
+            let fours = _mm256_madd_epi16(pairs, _mm256_set1_epi32(4096 << 16 | 1));
+            let joined = _mm256_permutevar8x32_epi32(_mm256_shuffle_epi8(fours, lanes), halves);
+            // SAFETY: both types consist of 32 bytes, for which every value is valid.
+            *target = unsafe { std::mem::transmute::<__m256i, Block>(joined) };
+            done += block.len();
+        }
+        done
+    }
+
     /// Counts one value after another, until all are found. The registers of a HyperLogLog are small.
     #[target_feature(enable = "avx2")]
     pub(super) fn histogram(blocks: &[Block]) -> [u32; 64] {
@@ -243,6 +286,19 @@ mod tests {
         for mask in (0..1 << 16).step_by(251) {
             let words = std::array::from_fn(|index| if mask >> index & 1 == 1 { [1, 2, 3, 200] } else { [1, 2, 3, 4] });
             assert_eq!((equal_words(&words, 0xc803_0201), portable::equal_words(&words, 0xc803_0201)), (mask, mask));
+        }
+    }
+
+    #[test]
+    fn packed_values_are_read_back() {
+        let mut rng = Rng::new(2);
+        for len in (0..200).step_by(8) {
+            let values: Vec<u8> = (0..len).map(|_| rng.below(64) as u8).collect();
+            let mut packed = vec![0xff; len / 4 * 3];
+            pack_sixes(&mut packed, &values);
+            let mut read = vec![0; len];
+            portable::raise_to_sixes(&mut read, &packed);
+            assert_eq!(read, values);
         }
     }
 }

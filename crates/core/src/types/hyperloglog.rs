@@ -159,13 +159,7 @@ pub(crate) fn dense(old: &[u8], registers: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; DENSE_LEN];
     bytes[..HEADER].copy_from_slice(&old[..HEADER]);
     bytes[4] = 0;
-    for (six, eight) in bytes[HEADER..].as_chunks_mut::<6>().0.iter_mut().zip(registers.as_chunks().0) {
-        // Close the gaps within pairs of registers, then within fours, then between the halves.
-        let ones = u64::from_le_bytes(*eight);
-        let pairs = ones & 0x003f_003f_003f_003f | ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
-        let fours = pairs & 0x0000_0fff_0000_0fff | pairs >> 4 & 0x00ff_f000_00ff_f000;
-        six.copy_from_slice(&(fours & 0xff_ffff | fours >> 32 << 24).to_le_bytes()[..6]);
-    }
+    simd::pack_sixes(&mut bytes[HEADER..], registers);
     bytes
 }
 
@@ -197,6 +191,53 @@ pub fn raise_dense(bytes: &mut [u8], index: usize, value: u8) -> bool {
 /// # Errors
 /// If the register data is corrupt.
 pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) -> Result<bool, Invalid> {
+    raise_from(bytes, &mut RunCursor::first(), index, value, sparse_max)
+}
+
+/// Raises each register to its value in `registers`. The bytes are the same as after `raise` for each of them, but the
+/// runs of a sparse HyperLogLog are scanned only once.
+pub(crate) fn raise_all(bytes: &mut Vec<u8>, registers: &[u8], sparse_max: usize) -> Result<(), Invalid> {
+    const BLOCK: usize = 16;
+    let mut cursor = RunCursor::first();
+    for (block, values) in registers.as_chunks::<BLOCK>().0.iter().enumerate() {
+        // Most registers of a sparse union are zero.
+        if *values == [0; BLOCK] {
+            continue;
+        }
+        for (index, &value) in (BLOCK * block..).zip(values) {
+            if value > 0 {
+                raise_from(bytes, &mut cursor, index, value, sparse_max)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The position of a run in a sparse HyperLogLog.
+#[derive(Clone, Copy)]
+struct RunCursor {
+    at: usize,
+    /// The index of the run's first register.
+    first: usize,
+    /// The offset of the preceding run. For the first run, it is its own.
+    previous_at: usize,
+}
+
+impl RunCursor {
+    fn first() -> RunCursor {
+        RunCursor { at: HEADER, first: 0, previous_at: HEADER }
+    }
+}
+
+/// Like `raise`, but searches from `start`, which must not lie beyond the register. Updates `start` for the search of a
+/// higher index.
+fn raise_from(
+    bytes: &mut Vec<u8>,
+    start: &mut RunCursor,
+    index: usize,
+    value: u8,
+    sparse_max: usize,
+) -> Result<bool, Invalid> {
     if layout(bytes)? == Layout::Dense {
         return Ok(raise_dense(bytes, index, value));
     }
@@ -204,25 +245,26 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
         to_dense(bytes)?;
         return Ok(raise_dense(bytes, index, value));
     }
-    let mut at = HEADER;
-    let mut first = 0;
-    let mut previous = None;
+    let mut cursor = *start;
+    // A change leaves the start of the preceding run in place, so the next search can resume there. If this search
+    // does not pass that run, the next one starts over.
+    let mut preceding = RunCursor::first();
     let run = loop {
-        let run = run_at(bytes, at).ok_or(Invalid::Corrupted)?;
-        if index < first + run.len {
+        let run = run_at(bytes, cursor.at).ok_or(Invalid::Corrupted)?;
+        if index < cursor.first + run.len {
             break run;
         }
-        first += run.len;
-        previous = Some(at);
-        at += run.bytes;
+        preceding = cursor;
+        cursor = RunCursor { at: run.at + run.bytes, first: cursor.first + run.len, previous_at: run.at };
     };
+    *start = preceding;
     if run.value >= value {
         return Ok(false);
     }
     // Splits the run into the part before the register, the register, and the part after it.
     let mut parts = Vec::with_capacity(5);
-    let before = index - first;
-    let after = first + run.len - 1 - index;
+    let before = index - cursor.first;
+    let after = cursor.first + run.len - 1 - index;
     let put = |out: &mut Vec<u8>, len: usize| {
         if run.value == 0 { put_zeros(out, len) } else { put_values(out, run.value, len) }
     };
@@ -234,7 +276,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
         return Ok(raise_dense(bytes, index, value));
     }
     bytes.splice(run.at..run.at + run.bytes, parts);
-    merge_runs(bytes, previous.unwrap_or(HEADER));
+    merge_runs(bytes, cursor.previous_at);
     Ok(true)
 }
 
@@ -386,5 +428,23 @@ mod tests {
         bytes.truncate(HEADER + 1);
         assert_eq!(registers(&bytes), Err(Invalid::Corrupted));
         assert_eq!(raise(&mut bytes, 5, 5, 3000), Err(Invalid::Corrupted));
+    }
+
+    #[test]
+    fn raising_all_registers_gives_the_same_bytes_as_raising_each() {
+        let mut rng = Rng::new(9);
+        for sparse_max in (20..120).chain([3000; 100]) {
+            let mut together = new();
+            let mut singly = new();
+            for _ in 0..4 {
+                // Few values in a narrow range make runs split and merge often.
+                let values: Vec<u8> = (0..96).map(|_| rng.below(4) as u8).collect();
+                raise_all(&mut together, &values, sparse_max).unwrap();
+                for (index, &value) in values.iter().enumerate() {
+                    raise(&mut singly, index, value, sparse_max).unwrap();
+                }
+                assert_eq!(together, singly);
+            }
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use russet_core::internal::{dense_hyperloglog, merge_hyperloglog};
+use russet_core::internal::{dense_hyperloglog, merge_hyperloglog, raise_hyperloglog};
 
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
@@ -233,12 +233,7 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     let old = bytes_of(cx.db.lookup_before_write(key))?.unwrap_or_else(|| hll::new().into());
     let mut bytes = if dense { dense_hyperloglog(&old, &union) } else { old.into_owned() };
     if !dense {
-        // Most registers of a sparse union are zero.
-        for (block, values) in union.as_chunks::<16>().0.iter().enumerate().filter(|(_, values)| **values != [0; 16]) {
-            for (index, &value) in (16 * block..).zip(values).filter(|(_, value)| **value > 0) {
-                hll::raise(&mut bytes, index, value, sparse_max).map_err(invalid_error)?;
-            }
-        }
+        raise_hyperloglog(&mut bytes, &union, sparse_max).map_err(invalid_error)?;
     }
     hll::invalidate_cache(&mut bytes);
     store(cx, key, &bytes);
