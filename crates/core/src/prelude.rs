@@ -62,6 +62,7 @@ workspace_methods! {
     }
     DictMethods for Dict {
         fn shrink_to_fit(self: &mut Self);
+        fn unexpired_len(self: &Self, now: i64) -> usize;
     }
     EntryMutMethods for EntryMut<'_> {
         fn replace_value(self: &mut Self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>>;

@@ -25,7 +25,7 @@ use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::state_file::StateFile;
 use crate::persistence::workers::Workers;
 use crate::search::index::DocId;
-use crate::storage::{EntryMut, NewValue, OwnedEntry, Shared, Type};
+use crate::storage::{EntryMut, NewValue, Shared, Type};
 
 russet_core::workspace_methods! {
     AofSourceMethods for AofSource {
@@ -73,7 +73,7 @@ russet_core::workspace_methods! {
         fn note_idempotency_record(self: &mut Self, key: &[u8]);
         fn set_labels(self: &mut Self, key: &[u8], labels: Labels);
         fn set_blessed(self: &mut Self, key: &[u8], is_blessed: bool);
-        fn set_without_expired(self: &mut Self, key: &[u8]) -> Option<OwnedEntry>;
+        fn expire_due_members(self: &mut Self, key: &[u8]);
         fn prefetch_elements(self: &Self, key: &[u8], arguments: &[&[u8]], step: usize);
         fn prefetch_keys(self: &Self, arguments: &[&[u8]], step: usize);
         fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);

@@ -6,7 +6,7 @@ use russet_core::internal::subkey;
 
 use crate::base::time::UnixMillis;
 use crate::prelude::*;
-use crate::storage::{EntryMut, OwnedEntry, Type};
+use crate::storage::{EntryMut, Type};
 use crate::types::hash::{self, next_field_expiry};
 
 use super::cache_stats::Cause;
@@ -79,24 +79,12 @@ impl Db<'_> {
         self.keyspace.dbs[usize::from(self.index.0)].expiring_sets() > 0
     }
 
-    /// Prepares a read of a whole set by deleting its expired members. If this server may not delete them, returns a
-    /// copy without them, which the caller reads instead.
+    /// Deletes the expired members of a set, if this server may. Otherwise the caller must skip them.
     #[inline]
-    pub(crate) fn set_without_expired(&mut self, key: &[u8]) -> Option<OwnedEntry> {
-        if !self.has_expiring_sets() {
-            return None;
-        }
-        let now = self.field_clock().0;
-        let may_delete = self.keyspace.policy.on_due == OnDue::Delete;
-        let entry =
-            self.peek(key).filter(|&entry| entry.value_type() == Type::Set && is_due(next_field_expiry(entry), now))?;
-        if may_delete {
+    pub(crate) fn expire_due_members(&mut self, key: &[u8]) {
+        if self.has_expiring_sets() && self.peek(key).is_some_and(|entry| entry.value_type() == Type::Set) {
             self.expire_due_fields(key, usize::MAX);
-            return None;
         }
-        let mut copy = OwnedEntry::copy_of(entry);
-        hash::pop_due(&mut copy.edit(), now - 1, usize::MAX, |_| {});
-        Some(copy)
     }
 
     fn announce_expired(&mut self, key: &[u8], expired: Vec<Vec<u8>>, is_empty: bool) {

@@ -148,8 +148,17 @@ pub(super) fn reply_missing_key(reply: &mut Reply<'_>, count: Option<RandomCount
     if count.is_some() { reply.array(0) } else { reply.null() }
 }
 
+/// Writes the header of a sample of `len` elements. Without a count, the reply is a single element and has no header.
+/// `pairs` is true if each element is followed by its value or score.
+pub(super) fn reply_sample_header(reply: &mut Reply<'_>, count: Option<RandomCount>, len: usize, pairs: bool) {
+    if count.is_some() {
+        let parts = if pairs && !reply.is_resp3() { 2 } else { 1 };
+        reply.array(len * parts);
+    }
+}
+
 /// A sample with replacement of at least this many elements is generated incrementally as it is sent.
-const LONG_MIN: usize = 1024;
+pub(super) const LONG_MIN: usize = 1024;
 /// Bytes of the shortest bulk string.
 const BULK_BYTES_MIN: u64 = 6;
 
@@ -186,16 +195,15 @@ impl RandomChoice {
         copy: impl FnOnce(EntryRef<'_>) -> OwnedEntry,
         show: impl Show,
     ) {
-        let parts = if self.pairs && !reply.is_resp3() { 2 } else { 1 };
         match self.count {
             RandomCount::Distinct(wanted) => {
                 let wanted = wanted.min(self.size);
-                reply.array(wanted * parts);
+                reply_sample_header(reply, Some(self.count), wanted, self.pairs);
                 let mut chosen = self.rng.distinct_below(wanted, self.size).into_iter();
                 show(entry, &mut |_| chosen.next(), reply);
             }
             RandomCount::Repeating(wanted) => {
-                reply.array(wanted * parts);
+                reply_sample_header(reply, Some(self.count), wanted, self.pairs);
                 if wanted < LONG_MIN {
                     let mut left = wanted;
                     return show(entry, &mut |_| self.next(&mut left), reply);

@@ -34,6 +34,7 @@ mod subkey_expiry;
 mod suggestions;
 mod timeseries;
 pub mod transactions;
+mod unexpired;
 pub mod vectors;
 pub mod zset;
 

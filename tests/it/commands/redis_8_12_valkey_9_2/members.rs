@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use super::check;
 use crate::runner::{TestNode, run};
 
@@ -147,4 +149,53 @@ fn subkey_notifications_name_the_members() {
         < s [message __subkeyspace@0__:tags sexpired|1:b]
         ",
     );
+}
+
+/// A writable replica whose set `s` and hash `h` have the elements `live1` and so on, and expired ones.
+fn replica_with_expired_elements(live: usize, expired: usize) -> TestNode {
+    let mut node = TestNode::new(&[("replica-read-only", "no")]);
+    for (prefix, count, ttl_ms) in [("live", live, 1_000_000), ("expired", expired, 100)] {
+        let add_member = format!("redis.call('SADDEX', 's', 'PX', {ttl_ms}, 'MEMBERS', 1, '{prefix}' .. i)");
+        let add_field = format!("redis.call('HSETEX', 'h', 'PX', {ttl_ms}, 'FIELDS', 1, '{prefix}' .. i, 'value')");
+        assert_eq!(node.ask(&format!("EVAL \"for i = 1, {count} do {add_member} {add_field} end\" 0")), "(nil)");
+    }
+    node.ask("REPLICAOF 127.0.0.1 1");
+    node.advance_ms(500);
+    assert_eq!(node.ask("SCARD s"), format!("(int) {}", live + expired));
+    node
+}
+
+#[test]
+fn a_replica_samples_only_unexpired_elements() {
+    for (live, expired) in [(3, 3), (1, 700), (80, 700), (700, 1)] {
+        let mut node = replica_with_expired_elements(live, expired);
+        for command in ["SRANDMEMBER s", "HRANDFIELD h"] {
+            assert!(node.ask(command).starts_with("live"), "{command}");
+            for count in [0isize, 1, 10, 11, 2000, -1, -10, -11, -2000] {
+                let reply = node.ask(&format!("{command} {count}"));
+                let names: Vec<&str> = reply.trim_matches(['[', ']']).split_whitespace().collect();
+                assert!(names.iter().all(|name| name.starts_with("live")), "{command} {count}: {reply}");
+                if count < 0 {
+                    assert_eq!(names.len(), count.unsigned_abs());
+                } else {
+                    assert_eq!(names.len(), live.min(count.unsigned_abs()));
+                    assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
+                }
+            }
+        }
+        assert!(node.ask("HRANDFIELD h 1 WITHVALUES").ends_with(" value]"));
+    }
+}
+
+#[test]
+fn a_replica_combines_only_unexpired_members() {
+    for (live, expired) in [(3, 3), (300, 300)] {
+        let mut node = replica_with_expired_elements(live, expired);
+        node.ask("SADD other live1 expired1");
+        assert_eq!(node.ask("SMEMBERS s").split(' ').count(), live);
+        assert_eq!(node.ask("SINTER other s"), "[live1]");
+        assert_eq!(node.ask("SINTERCARD 2 s s"), format!("(int) {live}"));
+        assert_eq!(node.ask("SDIFFSTORE result other s"), "(int) 1");
+        assert_eq!(node.ask("STTL result MEMBERS 1 expired1"), "[(int) -1]");
+    }
 }

@@ -248,6 +248,13 @@ impl Dict {
         self.due.as_ref()?.first().map(|(at, _)| at as i64)
     }
 
+    /// The number of fields whose expiry is not before `now`, including those without one. It takes logarithmic time.
+    pub(crate) fn unexpired_len(&self, now: i64) -> usize {
+        let Some(due) = &self.due else { return self.len() };
+        let expired = due.partition_point(|at, _| at < now as f64);
+        self.len().saturating_sub(expired as usize)
+    }
+
     /// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, passing each to `visit`.
     /// Returns how many were removed: less than `limit` means that no more are due.
     pub fn pop_due(&mut self, now: i64, limit: usize, mut visit: impl FnMut(FieldRef<'_>)) -> usize {

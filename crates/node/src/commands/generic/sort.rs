@@ -9,6 +9,7 @@ use crate::base::partial_sort::sort_range;
 use crate::base::slot::Slot;
 use crate::base::texts::Texts;
 use crate::commands::store_empty_result;
+use crate::commands::unexpired::LiveSet;
 use crate::keyspace::{KeepTtl, Notify, lru};
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::prelude::*;
@@ -19,7 +20,6 @@ use crate::spec::*;
 use crate::storage::Type;
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
-use crate::types::set::SetRef;
 use crate::types::string;
 use crate::types::zset::ZsetRef;
 
@@ -156,12 +156,12 @@ impl<'a> Options<'a> {
 fn elements_of(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(Option<Type>, Texts), CommandError> {
     let mut elements = Texts::default();
     let mut digits = itoa::Buffer::new();
-    let copy = cx.db.set_without_expired(key);
+    let clock = cx.db.field_clock();
+    cx.db.expire_due_members(key);
     let Some(entry) = cx.db.lookup_read(key) else { return Ok((None, elements)) };
-    let entry = copy.as_ref().map_or(entry, crate::storage::OwnedEntry::read);
     if let Some(list) = ListRef::of(entry) {
         list.for_range(0, list.len(), |element| elements.push(element.as_bytes(&mut digits)));
-    } else if let Some(set) = SetRef::of(entry) {
+    } else if let Some(set) = LiveSet::of(entry, clock) {
         for member in set.iter() {
             elements.push(member.as_bytes(&mut digits));
         }

@@ -5,18 +5,20 @@ use russet_core::internal::spill_excess_reply;
 use crate::base::texts::Texts;
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
-    RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_missing_key, reply_scan, scan_cursor,
+    RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_missing_key, reply_sample_header,
+    reply_scan, scan_cursor,
 };
+use crate::commands::unexpired::{copy_unexpired, draw_unexpired};
 use crate::keyspace::Db;
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::EntryRef;
 use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
-use crate::storage::{EntryRef, OwnedEntry};
-use crate::types::hash::{self, Field, HashRef};
+use crate::types::hash::{Field, HashRef};
 
 use super::lookup;
 
@@ -299,7 +301,11 @@ fn hlen(cx: &mut DataContext<'_>) -> CommandResult {
 /// The number of unexpired fields, and an iterator over them.
 fn live_fields(hash: HashRef<'_>, clock: UnixMillis) -> (usize, impl Iterator<Item = Field<'_>>) {
     let filter = has_expired_fields(hash, clock);
-    let count = if filter { hash.iter().filter(|field| !is_expired(field, clock)).count() } else { hash.len() };
+    let count = match hash {
+        _ if !filter => hash.len(),
+        HashRef::Dict(dict) => dict.unexpired_len(clock.0),
+        _ => hash.iter().filter(|field| !is_expired(field, clock)).count(),
+    };
     (count, hash.iter().filter(move |field| !filter || !is_expired(field, clock)))
 }
 
@@ -407,35 +413,41 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
         reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
+    if let Some(sample) = draw_unexpired(entry, clock, count, &mut rng) {
+        reply_sample_header(&mut cx.reply, count, sample.len(), with_values);
+        for field in sample {
+            reply_sampled_field(&mut cx.reply, field.into(), with_values);
+        }
+        return Ok(Outcome::Done);
+    }
     let Some(count) = count else {
         if let Some(field) = LiveFields::of(hash, clock).nth(rng.below(size as u64) as usize) {
             reply_element(&mut cx.reply, field.name);
         }
         return Ok(Outcome::Done);
     };
-    // The copy omits expired fields. In a large hash, each slice of a long reply would otherwise have to list the live
-    // fields again.
-    let copy = |entry: EntryRef<'_>| {
-        let mut copy = OwnedEntry::copy_of(entry);
-        hash::pop_due(&mut copy.edit(), clock.0.saturating_sub(1), usize::MAX, |_| {});
-        copy
-    };
+    let copy = |entry: EntryRef<'_>| copy_unexpired(entry, clock);
     let choice = RandomChoice { rng, count, size, pairs: with_values, bin };
     choice.reply(&mut cx.reply, entry, copy, move |entry, next, reply| {
         let Some(hash) = HashRef::of(entry) else { return };
         let live_fields = LiveFields::of(hash, clock);
         while let Some(index) = next(reply.len()) {
             let Some(field) = live_fields.nth(index) else { continue };
-            if with_values && reply.is_resp3() {
-                reply.array(2);
-            }
-            reply_element(reply, field.name);
-            if with_values {
-                reply_element(reply, field.value);
-            }
+            reply_sampled_field(reply, field, with_values);
         }
     });
     Ok(Outcome::Done)
+}
+
+#[inline]
+fn reply_sampled_field(reply: &mut Reply<'_>, field: Field<'_>, with_value: bool) {
+    if with_value && reply.is_resp3() {
+        reply.array(2);
+    }
+    reply_element(reply, field.name);
+    if with_value {
+        reply_element(reply, field.value);
+    }
 }
 
 /// The unexpired fields of a hash, by index.

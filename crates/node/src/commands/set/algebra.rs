@@ -1,17 +1,16 @@
 //! Sets: intersections, unions and differences, returned, stored or counted.
 
-use russet_core::internal::subkey;
-
 use crate::base::number;
 use crate::commands::elements::{reply_element, set_limits};
 use crate::commands::store_empty_result;
+use crate::commands::unexpired::LiveSet;
 use crate::keyspace::{Db, KeepTtl, Notify};
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::{EntryRef, OwnedEntry, Type};
+use crate::storage::Type;
 use crate::types::hash::next_field_expiry;
 use crate::types::set::{SetBuilder, SetRef};
 
@@ -195,49 +194,28 @@ enum Operation {
     Diff,
 }
 
-/// Looks up the sets of these keys, without expired members. A missing key gives None. `copies` holds the sets whose
-/// expired members this server may not delete.
-fn lookup_all<'a>(
-    db: &'a mut Db<'_>,
-    keys: &[&[u8]],
-    copies: &'a mut Vec<Option<OwnedEntry>>,
-) -> Result<Vec<Option<SetRef<'a>>>, CommandError> {
-    lookup_entries(db, keys, copies).map(|entries| sets_of(&entries))
-}
-
-/// Like `lookup_all`, but returns the entries, which have the expiries of the members too.
-fn lookup_entries<'a>(
-    db: &'a mut Db<'_>,
-    keys: &[&[u8]],
-    copies: &'a mut Vec<Option<OwnedEntry>>,
-) -> Result<Vec<Option<EntryRef<'a>>>, CommandError> {
-    if db.has_expiring_sets() {
-        copies.extend(keys.iter().map(|key| db.set_without_expired(key)));
+/// Looks up the sets of these keys, without expired members. A missing key gives None.
+fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<LiveSet<'a>>>, CommandError> {
+    for key in keys {
+        db.expire_due_members(key);
     }
     for key in keys {
         lookup(db, key)?;
     }
     let db = &*db;
-    let copies = &*copies;
-    let entry = |(index, key): (usize, &&[u8])| {
-        copies.get(index).and_then(Option::as_ref).map(OwnedEntry::read).or_else(|| db.view(key))
-    };
-    Ok(keys.iter().enumerate().map(entry).collect())
-}
-
-fn sets_of<'a>(entries: &[Option<EntryRef<'a>>]) -> Vec<Option<SetRef<'a>>> {
-    entries.iter().map(|entry| entry.and_then(SetRef::of)).collect()
+    let clock = db.field_clock();
+    Ok(keys.iter().map(|key| LiveSet::of(db.view(key)?, clock)).collect())
 }
 
 /// The expiring members of a result. Each expires when it would leave the result of the same operation: in a union with
 /// the last set that has it, in an intersection with the first.
-fn expiries_of(operation: Operation, entries: &[Option<EntryRef<'_>>], result: SetRef<'_>) -> Vec<(Vec<u8>, i64)> {
-    if entries.iter().flatten().all(|&entry| next_field_expiry(entry).is_none()) {
+fn expiries_of(operation: Operation, sets: &[Option<LiveSet<'_>>], result: SetRef<'_>) -> Vec<(Vec<u8>, i64)> {
+    if sets.iter().flatten().all(|set| next_field_expiry(set.entry).is_none()) {
         return Vec::new();
     }
     let mut digits = itoa::Buffer::new();
     let expiry = |member: &[u8]| {
-        let expiries = entries.iter().flatten().filter_map(|&entry| subkey::expiry(entry, member));
+        let expiries = sets.iter().flatten().filter_map(|set| set.expiry(member));
         let times = expiries.map(|expiry| expiry.unwrap_or(i64::MAX));
         let at = if operation == Operation::Union { times.max() } else { times.min() };
         at.filter(|&at| at < i64::MAX).map(|at| (member.to_vec(), at))
@@ -246,9 +224,9 @@ fn expiries_of(operation: Operation, entries: &[Option<EntryRef<'_>>], result: S
 }
 
 /// Calls `show` for each member of the intersection until it returns false.
-fn intersect(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
-    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<SetRef<'_>>>>() else { return };
-    sets.sort_by_key(|set| set.len());
+fn intersect(sets: &[Option<LiveSet<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
+    let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<LiveSet<'_>>>>() else { return };
+    sets.sort_by_key(|set| set.stored.len());
     let Some((smallest, others)) = sets.split_first() else { return };
     let mut digits = itoa::Buffer::new();
     for member in smallest.iter() {
@@ -260,7 +238,7 @@ fn intersect(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
 }
 
 /// Builds the union of the sets, up to `limit` members.
-fn unite(sets: &[Option<SetRef<'_>>], result: &mut SetBuilder, limit: usize) {
+fn unite(sets: &[Option<LiveSet<'_>>], result: &mut SetBuilder, limit: usize) {
     let mut digits = itoa::Buffer::new();
     let mut count = 0;
     for set in sets.iter().flatten() {
@@ -275,11 +253,11 @@ fn unite(sets: &[Option<SetRef<'_>>], result: &mut SetBuilder, limit: usize) {
 
 /// Calls `show` for each member of the first set that no other set has, until it returns false. Looks each member up in
 /// the other sets.
-fn subtract(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
+fn subtract(sets: &[Option<LiveSet<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     let Some((Some(first), others)) = sets.split_first() else { return };
     // The largest set is the most likely to contain a member.
-    let mut others: Vec<SetRef<'_>> = others.iter().flatten().copied().collect();
-    others.sort_by_key(|set| std::cmp::Reverse(set.len()));
+    let mut others: Vec<LiveSet<'_>> = others.iter().flatten().copied().collect();
+    others.sort_by_key(|set| std::cmp::Reverse(set.stored.len()));
     let mut digits = itoa::Buffer::new();
     for member in first.iter() {
         let text = member.as_bytes(&mut digits);
@@ -289,7 +267,7 @@ fn subtract(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     }
 }
 
-fn combine(operation: Operation, sets: &[Option<SetRef<'_>>], result: &mut SetBuilder) {
+fn combine(operation: Operation, sets: &[Option<LiveSet<'_>>], result: &mut SetBuilder) {
     match operation {
         Operation::Inter => intersect(sets, |member| {
             result.add(member);
@@ -318,8 +296,7 @@ fn combine(operation: Operation, sets: &[Option<SetRef<'_>>], result: &mut SetBu
 
 fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResult {
     let mut result = SetBuilder::new(set_limits(cx), cx.db.keyspace().hash_seed());
-    let mut copies = Vec::new();
-    let sets = lookup_all(&mut cx.db, &cx.argv[1..], &mut copies)?;
+    let sets = lookup_all(&mut cx.db, &cx.argv[1..])?;
     if operation == Operation::Inter {
         let mark = cx.reply.mark();
         let mut count = 0;
@@ -343,11 +320,10 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
 fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = cx.argv[1];
     let mut result = SetBuilder::new(set_limits(cx), cx.db.keyspace().hash_seed());
-    let mut copies = Vec::new();
-    let entries = lookup_entries(&mut cx.db, &cx.argv[2..], &mut copies)?;
-    combine(operation, &sets_of(&entries), &mut result);
+    let sets = lookup_all(&mut cx.db, &cx.argv[2..])?;
+    combine(operation, &sets, &mut result);
     let count = result.view().len();
-    let expiries = expiries_of(operation, &entries, result.view());
+    let expiries = expiries_of(operation, &sets, result.view());
     if count > 0 {
         result.store(|value| cx.db.set_key(destination, Type::Set, value, KeepTtl::Clear));
         if !expiries.is_empty() {
@@ -381,8 +357,7 @@ fn reply_cardinality(cx: &mut DataContext<'_>, operation: Operation) -> CommandR
     }
     let limit = if limit == 0 { usize::MAX } else { limit };
     let mut united = SetBuilder::new(set_limits(cx), cx.db.keyspace().hash_seed());
-    let mut copies = Vec::new();
-    let sets = lookup_all(&mut cx.db, &cx.argv[2..2 + count], &mut copies)?;
+    let sets = lookup_all(&mut cx.db, &cx.argv[2..2 + count])?;
     let mut found = 0;
     let mut tally = |_: &[u8]| {
         found += 1;

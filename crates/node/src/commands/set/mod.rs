@@ -7,9 +7,10 @@ use russet_core::internal::subkey::{self, Member};
 
 use crate::base::texts::Texts;
 use crate::commands::elements::{
-    RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_scan, scan_cursor,
-    set_limits,
+    RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_sample_header,
+    reply_scan, scan_cursor, set_limits,
 };
+use crate::commands::unexpired::{LiveSet, copy_unexpired, draw_unexpired};
 use crate::keyspace::db::is_due;
 use crate::keyspace::{Db, Notify};
 use crate::prelude::*;
@@ -20,7 +21,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
-use crate::storage::{EntryMut, EntryRef, Object, OwnedEntry, Type};
+use crate::storage::{EntryMut, EntryRef, Object, Type};
 use crate::types::set::{self, SetRef};
 
 /// The commands of this family.
@@ -259,6 +260,15 @@ fn lookup_entry<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryRef<'a
     }
 }
 
+/// Like `lookup`, for a command that may read any member. Expired members are deleted, or else hidden.
+#[inline]
+fn lookup_live<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<LiveSet<'a>>, CommandError> {
+    let clock = db.field_clock();
+    db.expire_due_members(key);
+    let entry = lookup_entry(db, key)?;
+    Ok(entry.and_then(|entry| LiveSet::of(entry, clock)))
+}
+
 /// Looks up a key's set before a write.
 #[inline]
 fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<SetRef<'a>>, CommandError> {
@@ -408,15 +418,13 @@ fn scard(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
-    let copy = cx.db.set_without_expired(cx.argv[1]);
-    let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
+    let Some(set) = lookup_live(&mut cx.db, cx.argv[1])? else {
         cx.reply.set(0);
         return Ok(Outcome::Done);
     };
-    let set = copy.as_ref().and_then(|copy| SetRef::of(copy.read())).unwrap_or(set);
     let count = set.len();
     cx.reply.set(count);
-    if count >= SLICED_ELEMENTS_MIN && matches!(set, SetRef::Dict(_)) {
+    if count >= SLICED_ELEMENTS_MIN && matches!(set.stored, SetRef::Dict(_)) {
         return Ok(smembers_sliced(cx));
     }
     for member in set.iter() {
@@ -453,7 +461,7 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
             Some(count.ok_or(CommandError::NotPositive)?)
         }
     };
-    cx.db.set_without_expired(key);
+    cx.db.expire_due_members(key);
     let size = lookup_before_write(&mut cx.db, key)?.map_or(0, SetRef::len);
     if size == 0 || count == Some(0) {
         if count.is_some() {
@@ -533,25 +541,34 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let count = cx.argv.get(2).map(|count| random_count(count)).transpose()?;
     let mut rng = fork_rng(cx);
     let bin = cx.db.keyspace().garbage.bin();
-    let copy = cx.db.set_without_expired(cx.argv[1]);
-    let entry = cx.db.lookup_read(cx.argv[1]).map(|entry| copy.as_ref().map_or(entry, OwnedEntry::read));
-    let Some(entry) = entry.filter(|&entry| !subkey::is_emptied(entry)) else {
+    let clock = cx.db.field_clock();
+    let set = lookup_live(&mut cx.db, cx.argv[1])?;
+    let size = set.map_or(0, |set| set.len());
+    let (Some(set), 1..) = (set, size) else {
         reply_missing_key(&mut cx.reply, count);
         return Ok(Outcome::Done);
     };
-    let set = SetRef::of(entry).ok_or(CommandError::WrongType)?;
-    let size = set.len();
+    let pairs = false;
+    if let Some(sample) = draw_unexpired(set.entry, clock, count, &mut rng) {
+        reply_sample_header(&mut cx.reply, count, sample.len(), pairs);
+        for member in sample {
+            cx.reply.bulk(member.field);
+        }
+        return Ok(Outcome::Done);
+    }
     let Some(count) = count else {
         if let Some(member) = set.nth(rng.below(size as u64) as usize) {
             reply_element(&mut cx.reply, member);
         }
         return Ok(Outcome::Done);
     };
-    let choice = RandomChoice { rng, count, size, pairs: false, bin };
-    choice.reply(&mut cx.reply, entry, OwnedEntry::copy_of, |entry, next, reply| {
-        let Some(set) = SetRef::of(entry) else { return };
-        // Indexing a packed set takes linear time, so collect its members once.
-        let listed: Vec<Element<'_>> = if matches!(set, SetRef::Packed(_)) { set.iter().collect() } else { Vec::new() };
+    let choice = RandomChoice { rng, count, size, pairs, bin };
+    let copy = |entry: EntryRef<'_>| copy_unexpired(entry, clock);
+    choice.reply(&mut cx.reply, set.entry, copy, move |entry, next, reply| {
+        let Some(set) = LiveSet::of(entry, clock) else { return };
+        // Where indexing takes linear time, collect the members once.
+        let is_listed = set.has_expired || matches!(set.stored, SetRef::Packed(_));
+        let listed: Vec<Element<'_>> = if is_listed { set.iter().collect() } else { Vec::new() };
         while let Some(index) = next(reply.len()) {
             if let Some(member) = listed.get(index).copied().or_else(|| set.nth(index)) {
                 reply_element(reply, member);
