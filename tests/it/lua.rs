@@ -61,3 +61,31 @@ fn long_brackets_match_by_their_level() {
         end";
     Lua::new().load(script).exec().expect("the brackets match");
 }
+
+#[test]
+fn the_fast_paths_of_cmsgpack_agree_with_the_general_ones() {
+    let values = [
+        "{-33, -129, -32769, -2^31 - 1, 2^32, 2^62, 2^63, 1.5, 0.1, 1/0, -0}",
+        "{true, false, '', string.rep('x', 300), tostring, {}}",
+        "{1, nil, 3}",
+        "{[0] = 1}",
+        "{1, [1.5] = 2}",
+        "{['1'] = 1}",
+        "{[2^32 + 1] = 1}",
+        "{[{1}] = {a = {2}}}",
+        "(function() local t = {} t.t = t return t end)()",
+    ];
+    let mut node = crate::runner::TestNode::new(&[]);
+    for value in values {
+        // A long second argument selects the general path of `pack`, and `unpack_one` has no fast path.
+        let script = format!(
+            "local value = {value} \
+             local fast = cmsgpack.pack(value) \
+             local general = cmsgpack.pack(value, string.rep('x', 300000)) \
+             local _, unpacked = cmsgpack.unpack_one(fast) \
+             return {{fast == general:sub(1, -300006), \
+                 cmsgpack.pack(cmsgpack.unpack(fast)) == cmsgpack.pack(unpacked)}}"
+        );
+        assert_eq!(node.ask(&format!("EVAL \"{script}\" 0")), "[(int) 1 (int) 1]", "{value}");
+    }
+}

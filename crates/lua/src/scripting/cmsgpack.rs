@@ -3,16 +3,17 @@
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::ffi::lua_msgpack;
+use super::ffi::{lua_msgpack, lua_msgpack_pack};
 
 use super::bounds::Bounds;
+use super::msgpack_writer::{
+    NESTING_MAX, write_array_header, write_boolean, write_integer, write_map_header, write_nil, write_number,
+    write_string,
+};
 use super::raise::{
-    Raised, WRAPPED_CALLER_LEVEL, bad_argument, bad_argument_from, fail_from, integer_arg, optional_integer,
-    string_arg, type_name,
+    Raised, WRAPPED_CALLER_LEVEL, bad_argument_from, fail_from, integer_arg, optional_integer, string_arg, type_name,
 };
 
-/// The maximum nesting depth when packing. Deeper tables are packed as nil.
-const NESTING_MAX: usize = 16;
 /// The maximum nesting depth when unpacking.
 const DEPTH_MAX: usize = 3900;
 /// The maximum number of values that one call unpacks.
@@ -28,7 +29,8 @@ pub fn library(lua: &Lua) -> Result<Table> {
     table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
     table.raw_set("_DESCRIPTION", "MessagePack C implementation for Lua")?;
-    table.raw_set("pack", lua.create_function(pack)?)?;
+    let general_pack = lua.create_function(pack)?;
+    table.raw_set("pack", lua_msgpack_pack::packer(lua, general_pack)?)?;
     let at_length = lua.create_function(|lua, args: MultiValue| unpack(lua, WRAPPED_CALLER_LEVEL, &args, (0, 0)))?;
     table.raw_set("unpack", lua_msgpack::unpacker(lua, at_length)?)?;
     table.raw_set(
@@ -51,10 +53,10 @@ pub fn library(lua: &Lua) -> Result<Table> {
 
 fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     if args.is_empty() {
-        return bad_argument(lua, 0, "MessagePack pack needs input.");
+        return bad_argument_from(lua, WRAPPED_CALLER_LEVEL, 0, "MessagePack pack needs input.");
     }
     let mut out = Vec::new();
-    let mut bounds = Bounds::new(lua);
+    let mut bounds = Bounds::at(lua, WRAPPED_CALLER_LEVEL);
     for arg in &args {
         write(&mut out, arg, 0, &mut bounds)?;
     }
@@ -65,61 +67,13 @@ fn write(out: &mut Vec<u8>, value: &Value, depth: usize, bounds: &mut Bounds<'_>
     bounds.step_of(out.len())?;
     match value {
         Value::String(text) => write_string(out, &text.as_bytes()),
-        Value::Boolean(flag) => out.push(if *flag { 0xc3 } else { 0xc2 }),
+        Value::Boolean(flag) => write_boolean(out, *flag),
         Value::Integer(number) => write_integer(out, *number),
         Value::Number(number) => write_number(out, *number),
         Value::Table(table) if depth < NESTING_MAX => write_table(out, table, depth, bounds)?,
-        _ => out.push(0xc0),
+        _ => write_nil(out),
     }
     Ok(())
-}
-
-fn write_string(out: &mut Vec<u8>, text: &[u8]) {
-    match text.len() {
-        len @ 0..32 => out.push(0xa0 | len as u8),
-        len @ 32..256 => out.extend_from_slice(&[0xd9, len as u8]),
-        len @ 256..65536 => {
-            out.push(0xda);
-            out.extend_from_slice(&(len as u16).to_be_bytes());
-        }
-        len => {
-            out.push(0xdb);
-            out.extend_from_slice(&(len as u32).to_be_bytes());
-        }
-    }
-    out.extend_from_slice(text);
-}
-
-fn write_integer(out: &mut Vec<u8>, number: i64) {
-    let (kind, bytes): (u8, usize) = match number {
-        -32..=127 => return out.push(number as u8),
-        0x80..=0xff => (0xcc, 1),
-        0x100..=0xffff => (0xcd, 2),
-        0x1_0000..=0xffff_ffff => (0xce, 4),
-        0x1_0000_0000.. => (0xcf, 8),
-        -128..=-33 => (0xd0, 1),
-        -32_768..=-129 => (0xd1, 2),
-        -2_147_483_648..=-32_769 => (0xd2, 4),
-        ..=-2_147_483_649 => (0xd3, 8),
-    };
-    out.push(kind);
-    out.extend_from_slice(&number.to_be_bytes()[8 - bytes..]);
-}
-
-fn write_number(out: &mut Vec<u8>, number: f64) {
-    let is_whole =
-        (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&number) && number.trunc() == number;
-    if is_whole {
-        return write_integer(out, number as i64);
-    }
-    let short = number as f32;
-    if f64::from(short) == number {
-        out.push(0xca);
-        out.extend_from_slice(&short.to_be_bytes());
-    } else {
-        out.push(0xcb);
-        out.extend_from_slice(&number.to_be_bytes());
-    }
 }
 
 fn write_table(out: &mut Vec<u8>, table: &Table, depth: usize, bounds: &mut Bounds<'_>) -> Result<()> {
@@ -134,33 +88,19 @@ fn write_table(out: &mut Vec<u8>, table: &Table, depth: usize, bounds: &mut Boun
         }
     }
     if is_array && last == count as i64 {
-        write_header(out, count, [0x90, 0xdc, 0xdd]);
+        write_array_header(out, count);
         for index in 1..=count {
             write(out, &table.raw_get::<Value>(index)?, depth + 1, bounds)?;
         }
         return Ok(());
     }
-    write_header(out, count, [0x80, 0xde, 0xdf]);
+    write_map_header(out, count);
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
         write(out, &key, depth + 1, bounds)?;
         write(out, &value, depth + 1, bounds)?;
     }
     Ok(())
-}
-
-fn write_header(out: &mut Vec<u8>, count: usize, kinds: [u8; 3]) {
-    match count {
-        0..16 => out.push(kinds[0] | count as u8),
-        16..65536 => {
-            out.push(kinds[1]);
-            out.extend_from_slice(&(count as u16).to_be_bytes());
-        }
-        _ => {
-            out.push(kinds[2]);
-            out.extend_from_slice(&(count as u32).to_be_bytes());
-        }
-    }
 }
 
 /// Unpacks `limit` values from `offset`, and also returns the next offset. If both are zero, unpacks all values.

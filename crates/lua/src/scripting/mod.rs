@@ -13,6 +13,7 @@ pub mod engine;
 pub mod ffi;
 pub mod functions;
 mod global_use;
+mod msgpack_writer;
 mod patterns;
 mod raise;
 mod random;

@@ -91,6 +91,20 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
             push(value as f64);
             return Some(rest);
         }
+        0xcf..=0xd3 => {
+            // As on the slow path, a uint64 (0xcf) is read as a signed number.
+            let bytes = if kind == 0xcf { 8 } else { 1 << (kind - 0xd0) };
+            let (bits, rest) = number(rest, bytes)?;
+            let unused_bits = 64 - 8 * bytes;
+            let value = (bits << unused_bits) as i64 >> unused_bits;
+            push(value as f64);
+            return Some(rest);
+        }
+        0xca => {
+            let (bits, rest) = number(rest, 4)?;
+            push(f64::from(f32::from_bits(bits as u32)));
+            return Some(rest);
+        }
         0xcb => {
             let (bits, rest) = number(rest, 8)?;
             push(f64::from_bits(bits));
@@ -114,7 +128,7 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
             // SAFETY: the caller upholds this function's safety contract.
             return unsafe { read_table(state, rest, count as usize, kind >= 0xde, depth + 1) };
         }
-        // 64-bit integers, 32-bit floats and invalid types take the slow path.
+        // The slow path reports an invalid type.
         _ => return None,
     }
     Some(rest)

@@ -9,6 +9,7 @@ pub mod lua_calls;
 pub mod lua_json;
 pub mod lua_lists;
 pub mod lua_msgpack;
+pub(super) mod lua_msgpack_pack;
 pub mod lua_tables;
 pub mod machine;
 pub(crate) mod released;
