@@ -1,7 +1,8 @@
 //! The suggestion dictionaries of RediSearch (`trietype0`): weighted texts that are found by a prefix, ignoring case.
 //!
-//! The entries are sorted by their lowercase form, in pages that clones share. A search skips all entries that start
-//! with a prefix which cannot match, as a walk of a trie would.
+//! The entries are sorted by their lowercase form, in pages that clones share.
+
+mod matching;
 
 use std::collections::BinaryHeap;
 
@@ -107,43 +108,28 @@ impl Suggestions {
     pub fn complete(&self, prefix: &[u8], is_fuzzy: bool, count: usize) -> Vec<(&Suggestion, f32)> {
         let folded = fold(prefix);
         let lower = String::from_utf8_lossy(prefix).to_lowercase();
-        let wanted: Vec<char> = folded.chars().collect();
+        let ranges = if is_fuzzy { self.fuzzy_matches(&folded) } else { self.exact_matches(&folded) };
         // The top of the heap is the worst result.
         let mut best = BinaryHeap::new();
-        let (mut page, mut at) = if is_fuzzy { (0, 0) } else { self.seek(|entry| entry.folded() < folded.as_bytes()) };
-        while let Some(entries) = self.pages.get(page) {
-            let Some(entry) = entries.get(at) else {
-                page += 1;
-                at = 0;
-                continue;
-            };
-            match if is_fuzzy { distance(&wanted, entry.folded()) } else { Ok(0) } {
-                Ok(_) if !is_fuzzy && !entry.folded().starts_with(folded.as_bytes()) => break,
-                Ok(edits) => {
-                    let weight = if entry.text() == lower.as_bytes() { EXACT_WEIGHT } else { entry.weight };
-                    let weight = if edits == 0 { weight } else { (f64::from(weight) * (-2f64).exp()) as f32 };
-                    let score =
-                        (f64::from(weight) / (1.0 + chars(entry.text()).abs_diff(prefix.len()) as f64).sqrt()) as f32;
-                    // Ordered like the negated score.
-                    let rank = !(score.to_bits() as i32 ^ ((score.to_bits() as i32 >> 31) as u32 >> 1) as i32);
-                    if best.len() < count || best.peek().is_some_and(|worst: &(i32, _, _, _)| rank < worst.0) {
-                        best.push((rank, page, at, score.to_bits()));
-                    }
-                    if best.len() > count {
-                        best.pop();
-                    }
-                    at += 1;
+        for range in ranges {
+            for (position, entry) in self.entries_in(range) {
+                let is_edited = is_fuzzy && !entry.folded().starts_with(folded.as_bytes());
+                let weight = if entry.text() == lower.as_bytes() { EXACT_WEIGHT } else { entry.weight };
+                let weight = if is_edited { (f64::from(weight) * (-2f64).exp()) as f32 } else { weight };
+                let length_difference = chars(entry.text()).abs_diff(prefix.len());
+                let score = (f64::from(weight) / (1.0 + length_difference as f64).sqrt()) as f32;
+                // Ordered like the negated score.
+                let rank = !(score.to_bits() as i32 ^ ((score.to_bits() as i32 >> 31) as u32 >> 1) as i32);
+                if best.len() < count || best.peek().is_some_and(|worst: &(i32, _, _)| rank < worst.0) {
+                    best.push((rank, position, score.to_bits()));
                 }
-                Err(None) => at += 1,
-                Err(Some(dead)) => {
-                    (page, at) = self.seek(|other| other.folded() < dead || other.folded().starts_with(dead))
+                if best.len() > count {
+                    best.pop();
                 }
             }
         }
-        best.into_sorted_vec()
-            .into_iter()
-            .map(|(_, page, at, score)| (&self.pages[page][at], f32::from_bits(score)))
-            .collect()
+        let best = best.into_sorted_vec();
+        best.into_iter().map(|(_, position, score)| (self.entry_at(position), f32::from_bits(score))).collect()
     }
 
     /// The page and the index of the first entry that is not `is_before`, or the end of the last page.
@@ -266,30 +252,6 @@ fn chars(text: &[u8]) -> usize {
     if text.is_ascii() { text.len() } else { String::from_utf8_lossy(text).chars().count() }
 }
 
-/// The least edit distance from `wanted` to a prefix of `text`, if it is at most 1. Otherwise the error holds a prefix
-/// of `text` that no match starts with, if there is one.
-fn distance<'t>(wanted: &[char], text: &'t [u8]) -> Result<u8, Option<&'t [u8]>> {
-    let mut rest = str::from_utf8(text).unwrap_or_default().char_indices().peekable();
-    let common = wanted.iter().take_while(|wanted| rest.next_if(|(_, found)| found == *wanted).is_some()).count();
-    if wanted.len() - common <= 1 {
-        return Ok((wanted.len() - common) as u8);
-    }
-    // The only permitted edit must explain the first difference. Try a substitution, a character that `text` lacks,
-    // and an extra character in `text`: skip the affected characters, and require the rest of `wanted` to match.
-    let mut dead_len = 0;
-    let mut is_short = false;
-    for (skip_wanted, skip_text) in [(1, 1), (1, 0), (0, 1)] {
-        let wanted = &wanted[common + skip_wanted..];
-        let text = rest.clone().skip(skip_text);
-        match text.clone().zip(wanted).find(|((_, found), wanted)| found != *wanted) {
-            Some(((at, found), _)) => dead_len = dead_len.max(at + found.len_utf8()),
-            None if text.take(wanted.len()).count() == wanted.len() => return Ok(1),
-            None => is_short = true,
-        }
-    }
-    Err((!is_short).then(|| &text[..dead_len]))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -332,6 +294,7 @@ mod tests {
                 let expected: BTreeSet<_> =
                     model.iter().filter(|text| is_close(letters(text))).map(String::as_bytes).collect();
                 assert_eq!(found.iter().map(|found| found.0.text()).collect::<BTreeSet<_>>(), expected, "{prefix}");
+                assert_eq!(found.len(), expected.len(), "{prefix}");
             }
         }
         assert!(suggestions.pages.len() > 1);
