@@ -12,6 +12,9 @@
 //! key has been accessed, and sends the keys that were accessed since the previous pass began. A change of the bits'
 //! meaning resets the scan to its first pass.
 //!
+//! The first pass runs at full speed. Later passes advance in proportion to the accesses, so a quiet master does not
+//! examine all of its keys again and again to find a few.
+//!
 //! The bits show the time of an access only coarsely, and under S3-FIFO not at all. The scan therefore also keeps a
 //! digest of each small group of keys, and skips the groups that are unchanged since the previous pass.
 //!
@@ -29,8 +32,11 @@ use crate::storage::{EntryRef, Table};
 
 /// The size at which a batch is complete. The segment in progress may add to it.
 const BATCH_BYTES: usize = 96 << 10;
-/// The number of keys that the scan visits for one batch.
-const BATCH_KEYS: usize = 8192;
+/// The most and the fewest keys that the scan visits for one batch.
+const BATCH_KEYS_MAX: usize = 8192;
+const BATCH_KEYS_MIN: usize = 256;
+/// The number of keys that the scan may visit for each access.
+const KEYS_PER_ACCESS: usize = 256;
 /// Longer keys get no hints.
 const KEY_BYTES_MAX: usize = 1024;
 const HEADER_BYTES: usize = 11;
@@ -71,6 +77,28 @@ pub struct AccessScan {
     digests: BTreeMap<SegmentId, Digests>,
     /// The previous pass's digests of the remaining segments.
     previous_digests: BTreeMap<SegmentId, Digests>,
+    pace: Pace,
+}
+
+/// Converts accesses into keys that the scan may visit.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pace {
+    /// The count of accesses at the previous step.
+    accesses: u64,
+    credit_keys: usize,
+}
+
+impl Pace {
+    /// The number of keys to visit in this step. `accesses` is their current count.
+    fn next_step(&mut self, accesses: u64, total_keys: usize) -> usize {
+        let new_accesses = accesses.wrapping_sub(self.accesses) as usize;
+        self.accesses = accesses;
+        let earned_keys = new_accesses.saturating_mul(KEYS_PER_ACCESS);
+        // The rest of the current pass and the next pass find every access so far, so more credit is useless.
+        let credit_max = 2 * (total_keys + BATCH_KEYS_MAX);
+        self.credit_keys = self.credit_keys.saturating_add(earned_keys).min(credit_max);
+        self.credit_keys.clamp(BATCH_KEYS_MIN, BATCH_KEYS_MAX)
+    }
 }
 
 /// The state at the start of a pass.
@@ -125,32 +153,34 @@ impl AccessScan {
             *self = AccessScan::default();
             return None;
         }
+        let accesses = keyspace.stats.keyspace_hits.wrapping_add(keyspace.dirty);
         if self.current.is_none() {
-            let accesses = keyspace.stats.keyspace_hits.wrapping_add(keyspace.dirty);
             let is_unchanged = self.previous.is_some_and(|pass| pass.accesses == accesses);
             if is_unchanged {
                 return None;
             }
             self.current = Some(Pass { meaning: clocks.meaning, clock: clocks.primary(), accesses });
         }
+        let paced_keys = self.pace.next_step(accesses, keyspace.total_keys());
+        let step_keys = if self.has_sent_all() { paced_keys } else { BATCH_KEYS_MAX };
         while let Some(db) = keyspace.dbs.get(self.db) {
             if db.table().is_empty() {
                 self.advance_to_next_db();
                 continue;
             }
-            let batch = self.scan_table(db.table(), clocks, keyspace.seed);
+            let batch = self.scan_table(db.table(), clocks, keyspace.seed, step_keys);
             let has_hints = batch.len() > HEADER_BYTES;
             return has_hints.then_some(batch);
         }
         // The pass is complete.
         let previous_digests = std::mem::take(&mut self.digests);
-        *self = AccessScan { previous: self.current, previous_digests, ..AccessScan::default() };
+        *self = AccessScan { previous: self.current, previous_digests, pace: self.pace, ..AccessScan::default() };
         None
     }
 
     /// Continues the scan in the current database's table until a batch is complete or the table ends. Returns the
     /// batch, which may consist of its header alone.
-    fn scan_table(&mut self, table: &Table, clocks: AccessClocks, seed: HashSeed) -> Vec<u8> {
+    fn scan_table(&mut self, table: &Table, clocks: AccessClocks, seed: HashSeed, step_keys: usize) -> Vec<u8> {
         let meaning = clocks.meaning;
         let now = clocks.primary();
         // The previous pass has already sent the accesses from before its start.
@@ -162,9 +192,10 @@ impl AccessScan {
         };
         let mut batch = batch_header(clocks, self.db as u16);
         let mut visited = 0;
-        while batch.len() < BATCH_BYTES && visited < BATCH_KEYS {
-            // A segment counts like a key, so that empty segments cannot prolong the step.
-            visited += 1;
+        let mut segments = 0;
+        // A segment counts like a key, so that empty segments cannot prolong the step.
+        while batch.len() < BATCH_BYTES && visited + segments < step_keys {
+            segments += 1;
             let mut digests = Digests::default();
             let next_hash = table.for_each_in_segment(self.hash, |entry| {
                 visited += 1;
@@ -192,6 +223,7 @@ impl AccessScan {
             };
             self.hash = next_hash;
         }
+        self.pace.credit_keys = self.pace.credit_keys.saturating_sub(visited);
         batch
     }
 
@@ -380,7 +412,7 @@ mod tests {
     }
 
     fn batches(scan: &mut AccessScan, master: &Keyspace) -> Vec<Vec<u8>> {
-        (0..100).filter_map(|_| scan.next_batch(master)).collect()
+        (0..300).filter_map(|_| scan.next_batch(master)).collect()
     }
 
     #[test]
@@ -421,5 +453,24 @@ mod tests {
         assert!(apply_access_hints(&mut replica, &batch[..HEADER_BYTES - 1], LOADED_AT).is_none());
         replica.set_access(AccessPolicy::Lfu);
         assert!(apply_access_hints(&mut replica, &batch, LOADED_AT).is_none());
+    }
+
+    #[test]
+    fn a_later_pass_is_slow_after_one_access_and_at_full_speed_after_many() {
+        let steps_after = |reads: usize| {
+            let mut master = filled(1, 1000);
+            let mut scan = AccessScan::default();
+            batches(&mut scan, &master);
+            for _ in 0..reads {
+                master.db(DB).lookup_read(b"key:7");
+            }
+            let is_complete = |_: &usize| {
+                scan.next_batch(&master);
+                scan.current.is_none()
+            };
+            (1..1000).find(is_complete).expect("the pass completes")
+        };
+        assert!(steps_after(1) > 100);
+        assert!(steps_after(200) < 10);
     }
 }
