@@ -130,7 +130,10 @@ impl Table {
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         let (segment, home) = self.home_of(hash);
-        prefetch(segment.bucket(home).cast());
+        let bucket = segment.bucket(home);
+        prefetch(bucket.cast());
+        // A displaced entry is usually in the next bucket, which shares the page and so costs no further TLB miss.
+        prefetch(bucket.wrapping_add(1).cast());
     }
 
     /// Prefetches the entry of `hash`. If there is none, prefetches the counters that adding it would change. Call it
@@ -149,14 +152,13 @@ impl Table {
         }
     }
 
-    /// The first entry in the home bucket of `hash` whose tag matches. It may belong to another key.
+    /// The first entry that a lookup of `hash` would compare. It may belong to another key.
     #[inline]
     fn likely_entry(&self, hash: u64) -> Option<RawEntry> {
-        let (segment, home) = self.home_of(hash);
+        let Position { segment, bucket, slot } = self.find(hash, |_| true)?;
         // SAFETY: buckets of a directory's segment are live; this only reads.
-        let bucket = unsafe { &*segment.bucket(home) };
-        let matches = match_tags(bucket, tag_of(hash));
-        if matches == 0 { None } else { bucket.slots[(matches.trailing_zeros() / 8) as usize] }
+        let bucket = unsafe { &*segment.bucket(bucket) };
+        bucket.slots[slot]
     }
 
     /// Prefetches the object or external string of this hash's entry after `prefetch_entry`. Returns the object without
