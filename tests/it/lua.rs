@@ -89,3 +89,10 @@ fn the_fast_paths_of_cmsgpack_agree_with_the_general_ones() {
         assert_eq!(node.ask(&format!("EVAL \"{script}\" 0")), "[(int) 1 (int) 1]", "{value}");
     }
 }
+
+#[test]
+fn a_remainder_is_rounded_alike_on_every_architecture() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    // A fused multiply-subtract gives -27.
+    assert_eq!(node.ask("EVAL \"return ARGV[1] % 1000003\" 0 1e18"), "(int) 0");
+}

@@ -81,6 +81,9 @@ fn compile_lua(sources: &Path, out: &Path) {
         .flag("-fvisibility=hidden");
     // With a lower limit, GCC does not inline the stack index lookup that every Lua API function calls.
     build.flag_if_supported("-finline-limit=200");
+    // On Arm, compilers would fuse the multiplication and the subtraction of Lua's `%`. That skips a rounding, so a
+    // script would get other remainders of large numbers than on x86-64.
+    build.flag("-ffp-contract=off");
     // `unpack` checks for signed overflow after the fact, which the optimizer could otherwise remove. Test builds use
     // the same flags as releases.
     build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
