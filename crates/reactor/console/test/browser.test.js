@@ -284,6 +284,37 @@ test("markup and binary data stay text in every view", async () => {
   assert.equal(await page.locator("main img").count(), 0);
 });
 
+test("tables with long names show all their columns in a desktop window", async () => {
+  const name = "storefront_recommendations_by_customer_segment_and_region";
+  const node = await startNode({ "slowlog-log-slower-than": 0, "cache-stats-prefixes": `${name}:` });
+  await node.cli(`-r 1500 SET ${name}:present value`);
+  await node.cli(`-r 1500 GET ${name}:absent`);
+  await node.cli(`ACL SETUSER ${name} on nopass ~* +@all`);
+  const named = connect(node.port, "127.0.0.1").unref();
+  named.write(`HELLO 2 AUTH ${name} any SETNAME ${name}\r\nGET ${name}\r\n`);
+  await once(named, "data");
+  const tab = await browser.newPage();
+  tab.setDefaultTimeout(TIMEOUT_MS);
+  await tab.goto(node.url);
+  const clipped = [];
+  for (const view of ["Topology", "Misses", "Diagnosis", "Slow log", "Clients", "Commands", "Accounts", "Memory"]) {
+    await tab.getByRole("link", { name: view, exact: true }).click();
+    await tab.locator("a[aria-current]", { hasText: view }).waitFor();
+    if (view === "Memory") await tab.getByRole("button", { name: "Analyze" }).click();
+    await tab.locator("main table").first().waitFor();
+    for (const width of [1024, 1150, 1300, 1920]) {
+      await tab.setViewportSize({ width, height: 900 });
+      const excess = await tab.evaluate(() =>
+        Math.max(...Array.from(document.querySelectorAll(".scroll"), (box) => box.scrollWidth - box.clientWidth)),
+      );
+      if (excess > 0) clipped.push(`${view} at ${width}: ${excess} pixels`);
+    }
+  }
+  named.destroy();
+  await tab.close();
+  assert.deepEqual(clipped, []);
+});
+
 test("the key list shows size and TTL, and a stream its consumer groups", async () => {
   await cli("XGROUP CREATE jobs workers $ MKSTREAM");
   await cli("XADD jobs * task mail");

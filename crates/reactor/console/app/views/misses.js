@@ -115,7 +115,7 @@ function prefixTable(rows, total, seconds) {
       marked(figures, "reads", compact(figures.reads / seconds), total),
       marked(figures, "reads", percent((100 * figures.hits) / figures.reads), total),
       figures.misses > 0
-        ? [shares(causeParts(figures)), marked(figures, "causes", `${percent(main.share)} ${main.label}`)]
+        ? [shares(causeParts(figures)), phrase(marked(figures, "causes", `${percent(main.share)} ${main.label}`))]
         : "–",
       marked(figures, "memory", compact(figures.keys), total),
       marked(figures, "memory", size(figures.memory), total),
@@ -138,7 +138,7 @@ function prefixTable(rows, total, seconds) {
     ],
     [
       cells(h("strong", {}, "All keys"), total),
-      ...rows.map((row, index) => cells([swatch(colorOf(row, index)), nameOf(row)], row.figures)),
+      ...rows.map((row, index) => cells(phrase(swatch(colorOf(row, index)), nameOf(row)), row.figures)),
     ],
   );
 }
@@ -180,6 +180,9 @@ const nameOf = ({ prefix }) => (prefix ? code(`${prefix}*`) : "other keys");
 /** @param {Row} row @param {number} rank */
 const colorOf = ({ prefix }, rank) =>
   prefix && rank < SERIES.length ? `var(--series-${SERIES[rank]})` : "var(--muted)";
+
+/** Keeps its parts side by side. @param {Child[]} parts */
+const phrase = (...parts) => h("span", "phrase", parts);
 
 /** @param {string} background */
 const swatch = (background) => styled(h("span", "swatch"), { background });
