@@ -66,10 +66,10 @@ pub struct Range {
     ahead: Ahead,
 }
 
-/// The result of the last search past NaN samples. It spares that search for the following buckets.
-#[derive(Clone, Copy)]
+/// The last search past NaN samples. Its result spares that search for the following buckets.
 enum Ahead {
     Unknown,
+    Searching(NeighborSearch),
     Number(Sample),
     /// Only NaN samples follow.
     Nothing,
@@ -198,7 +198,7 @@ impl Range {
     /// budget is the time to decode one sample.
     pub fn run(&mut self, series: &Series, rows: &mut Rows, budget: &mut usize) -> bool {
         while *budget > 0 && self.rows_left > 0 {
-            if let Some(cost) = self.search_neighbors(series) {
+            if let Some(cost) = self.search_neighbors(series).or_else(|| self.ahead.step(&self.query, series)) {
                 *budget = budget.saturating_sub(cost);
                 continue;
             }
@@ -292,7 +292,16 @@ impl Range {
             if aggregation.reports_empty || self.states.iter().any(|state| state.has_samples) {
                 let mut next = rest.get(len).copied().or(self.beyond);
                 if let Some(nan) = next.filter(|sample| sample.value.is_nan() && self.query.needs_neighbors()) {
-                    next = self.ahead.skip_nan(&self.query, series, nan.time).or(self.latest);
+                    let is_ahead = |time| if is_reverse { time < nan.time } else { time > nan.time };
+                    next = match self.ahead {
+                        Ahead::Number(sample) if is_ahead(sample.time) => Some(sample),
+                        Ahead::Nothing => self.latest,
+                        _ => {
+                            // The bucket stays open until `run` has completed the search.
+                            self.ahead = Ahead::Searching(NeighborSearch::new(series, nan.time, is_reverse));
+                            return;
+                        }
+                    };
                 }
                 let result = if is_reverse { Accumulator::reversed_result } else { Accumulator::result };
                 let values = self.states.iter().map(|state| result(state, next));
@@ -306,17 +315,13 @@ impl Range {
 }
 
 impl Ahead {
-    /// The first number beyond the NaN sample at `time`, in the query's order.
-    fn skip_nan(&mut self, query: &Query, series: &Series, time: u64) -> Option<Sample> {
-        let is_ahead = |sample: Sample| if query.is_reverse { sample.time < time } else { sample.time > time };
-        match *self {
-            Ahead::Nothing => return None,
-            Ahead::Number(sample) if is_ahead(sample) => return Some(sample),
-            Ahead::Number(_) | Ahead::Unknown => {}
+    /// Takes one step of the search. Returns the cost, or None if no search is running any more.
+    fn step(&mut self, query: &Query, series: &Series) -> Option<usize> {
+        let Ahead::Searching(search) = self else { return None };
+        let cost = search.step(query, series);
+        if cost.is_none() {
+            *self = search.found.map_or(Ahead::Nothing, Ahead::Number);
         }
-        let mut search = NeighborSearch::new(series, time, query.is_reverse);
-        while search.step(query, series).is_some() {}
-        *self = search.found.map_or(Ahead::Nothing, Ahead::Number);
-        search.found
+        cost
     }
 }

@@ -181,6 +181,23 @@ fn empty_buckets_between_two_samples_repeat_the_earlier_one() {
 }
 
 #[test]
+fn the_search_past_nan_samples_yields_after_each_chunk() {
+    let sample_at = |time| Sample { time, value: if time % 5000 == 0 { 7.0 } else { f64::NAN } };
+    let series = series_of(&Vec::from_iter((0..=5000).map(sample_at)));
+    let args: Vec<&[u8]> = "- + COUNT 1 AGGREGATION twa 7".split(' ').map(str::as_bytes).collect();
+    for is_reverse in [false, true] {
+        let mut range = Range::new(arguments::queries(&args, 1, is_reverse).unwrap().remove(0), &series, None);
+        let mut rows = range.rows();
+        let mut steps = 1;
+        while !range.run(&series, &mut rows, &mut 1) {
+            steps += 1;
+        }
+        assert!(steps >= series.chunks().len(), "{steps} steps");
+        assert_eq!(Vec::from_iter(rows.iter().map(|(_, values)| values[0])), [7.0]);
+    }
+}
+
+#[test]
 fn a_min_rule_of_encoding_version_4_loads() {
     enum Field {
         Number(u64),
