@@ -107,7 +107,8 @@ impl Merge {
             }
             count += 1;
         })?;
-        let value = if state.has_samples || reducer == Aggregator::CountNan { state.result(None) } else { f64::NAN };
+        let is_count = matches!(reducer, Aggregator::Count | Aggregator::CountNan);
+        let value = if state.has_samples || is_count { state.result(None) } else { f64::NAN };
         Some((Sample { time, value }, count))
     }
 

@@ -21,6 +21,8 @@ fn nan_is_stored_and_skipped_by_most_aggregators() {
         (int) 3
         > TS.MRANGE 11 + EXCLUDEEMPTY FILTER x=1
         [[a [] [[(int) 11 NaN]]]]
+        > TS.MRANGE - + FILTER x=1 GROUPBY x REDUCE count
+        [[x=1 [] [[(int) 1 0] [(int) 2 1] [(int) 3 2] [(int) 11 0]]]]
         > TS.QUERYLABELS LABELS
         [x y]
         > TS.QUERYLABELS VALUES x FILTER x=1 y=
