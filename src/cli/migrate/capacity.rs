@@ -9,6 +9,9 @@ use crate::admin::survey::Node;
 
 pub(super) const PAGE_BYTES_MAX: u64 = 512 << 10;
 pub(super) const PAGE_BYTES_MIN: u64 = 8 << 10;
+/// Redis and Valkey allocate a latency histogram when a command first runs, and a migration uses about 30 commands.
+const HISTOGRAM_BYTES: u64 = 800 << 10;
+const RUSSET_HISTOGRAM_BYTES: u64 = 64 << 10;
 
 /// The memory that counts against `maxmemory`.
 pub(super) fn used(info: &Fields) -> u64 {
@@ -57,10 +60,14 @@ pub(super) fn backlog_would_evict(info: &Fields) -> bool {
     info.number("repl_backlog_size").saturating_sub(info.number("repl_backlog_histlen")) > reply_bytes_max(info)
 }
 
-/// Checks the source's free memory. Redis and Valkey allocate a latency histogram when a command first runs, and a
-/// migration uses about 30 different commands, which can cause evictions on a full source.
+/// The memory that a copy needs on the target besides the keys: its commands' histograms, and a rewritten page.
+pub(super) fn copy_overhead(target: &Node) -> u64 {
+    let histogram_bytes = if target.product().0 == "Russet" { RUSSET_HISTOGRAM_BYTES } else { HISTOGRAM_BYTES };
+    histogram_bytes + page_bytes(target)
+}
+
+/// Checks the source's free memory. The histograms of the migration's commands can cause evictions on a full source.
 pub(super) fn check_source(source: &Node, findings: &mut Findings) {
-    const HISTOGRAM_BYTES: u64 = 800 << 10;
     if source.product().0 != "Russet" && version(source) >= (7, 0) && reply_bytes_max(&source.info) < HISTOGRAM_BYTES {
         findings.warnings.push(format!(
             "{} is full, and needs up to {} for the statistics of new commands, unless it has latency-tracking no",

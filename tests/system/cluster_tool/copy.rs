@@ -305,6 +305,28 @@ fn collisions_and_a_small_target_are_refused() {
 }
 
 #[test]
+fn a_copy_completes_in_the_smallest_target_that_its_plan_accepts() {
+    const STEP_BYTES: usize = 16 << 10;
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    // Values of 10,000 bytes are copied in pieces.
+    for (target, value_bytes) in [(RUSSET, 10_000), (RUSSET, 4000), (&redis, 1024)] {
+        let mut lab = Lab::new();
+        start(&mut lab, 0..1, RUSSET, DEBUG);
+        start(&mut lab, 1..2, target, &format!("{DEBUG}{SMALL}"));
+        fill(&lab, 0, 1200, value_bytes);
+        let limits = Vec::from_iter((0..256).map(|step| 1200 * value_bytes + step * STEP_BYTES));
+        let refused = limits.partition_point(|limit| {
+            run(&lab, 1, &[&format!("CONFIG SET maxmemory {limit}")]);
+            !lab.tool("migrate --copy @0 @1 --dry-run").output().expect("the tool runs").status.success()
+        });
+        // The further step allows for the varying buffers of connections.
+        run(&lab, 1, &[&format!("CONFIG SET maxmemory {}", limits[refused + 1])]);
+        lab.ok("migrate --copy @0 @1 --yes --idle 0");
+        assert_eq!(lab.call::<u32>(1, "DBSIZE"), 1200);
+    }
+}
+
+#[test]
 fn a_source_that_reports_no_keys_role_or_commands_is_copied() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, DEBUG);

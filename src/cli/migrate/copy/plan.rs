@@ -266,7 +266,11 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
     let target = &masters.target;
     let available = target.iter().zip(owned).map(|(node, owned)| {
         let reusable = (capacity::needed(node, node) / node.info.key_count().max(1)).saturating_mul(*owned);
-        if job.arguments.skips("maxmemory") { u64::MAX } else { free_bytes(job, &node.info).saturating_add(reusable) }
+        // The target of a resumed copy already counts the overhead as used.
+        let is_resumed = job.progress.borrow().claimed > 0;
+        let overhead = if is_resumed { 0 } else { capacity::copy_overhead(node) };
+        let available = free_bytes(job, &node.info).saturating_add(reusable).saturating_sub(overhead);
+        if job.arguments.skips("maxmemory") { u64::MAX } else { available }
     });
     let available: Vec<u64> = available.collect();
     let mut is_doubtful = target.iter().zip(&available).any(|(node, available)| {
