@@ -5,6 +5,7 @@ mod highlight;
 mod hybrid;
 mod options;
 mod persistence;
+mod redis_8;
 mod replies;
 mod scheduling;
 mod updates;

@@ -1,5 +1,6 @@
 //! The syntax of FT.AGGREGATE. Names of properties are resolved later, by `plan`.
 
+use super::plan::SORTED_ROWS_DEFAULT;
 use super::reducer::Operation;
 use super::{CursorOptions, EXPRESSION_BYTES_MAX, GROUPINGS_MAX, PROPERTIES_MAX, SAMPLE_LEN_MAX, STEPS_MAX, error};
 use crate::resp::CommandError;
@@ -185,7 +186,11 @@ impl<'a> Arrangement<'a> {
         }
         self.keys = Some(keys);
         if take_keyword(args, "MAX") {
-            self.count = Some(take_count(args, "MAX")?).filter(|&max| max > 0);
+            let max = take_count(args, "MAX")?;
+            // An earlier `LIMIT 0 0` asks only for the total.
+            if self.count != Some(0) {
+                self.count = (max > 0).then_some(max);
+            }
         }
         Ok(())
     }
@@ -296,8 +301,9 @@ fn parse_collect<'a>(mut args: Args<'a>, plain: Reduction<'a>) -> Result<Reducti
             _ => return Err(bad_arguments("COLLECT", &format!("Unknown argument `{}`", excerpt(option)))),
         }
     }
+    let default_count = if arrangement.keys.is_some() { SORTED_ROWS_DEFAULT } else { usize::MAX };
     Ok(Reduction {
-        operation: Operation::Collect { offset: arrangement.offset, count: arrangement.count.unwrap_or(usize::MAX) },
+        operation: Operation::Collect { offset: arrangement.offset, count: arrangement.count.unwrap_or(default_count) },
         fields: fields.map(|names| names.iter().copied().map(without_at).collect()),
         order: arrangement.keys.unwrap_or_default(),
         ..plain

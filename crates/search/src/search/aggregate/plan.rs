@@ -18,7 +18,7 @@ use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 /// The slot that identifies a row and breaks ties in sorts: the key of a document, or the properties of a group.
 pub const ID_SLOT: usize = 0;
 /// The number of rows that SORTBY keeps if it has neither MAX nor LIMIT.
-const SORTED_ROWS_DEFAULT: usize = 10;
+pub(super) const SORTED_ROWS_DEFAULT: usize = 10;
 /// From this dialect on, a JSON path yields the array of all its matches.
 const ARRAY_DIALECT: u8 = 3;
 
@@ -234,9 +234,19 @@ impl<'a> Planner<'a> {
     }
 
     fn expression(&mut self, text: &[u8]) -> Result<Expression, CommandError> {
-        Expression::parse(text, &mut |name| {
+        let mut expression = Expression::parse(text, &mut |name| {
             self.read(name)?.ok_or_else(|| property_error(name, "not loaded nor in pipeline"))
-        })
+        })?;
+        // A property by itself is copied with all its matches.
+        if !matches!(expression, Expression::Property { .. }) {
+            expression.mark_arrays(&|slot| self.holds_array(slot));
+        }
+        Ok(expression)
+    }
+
+    fn holds_array(&self, slot: usize) -> bool {
+        let source = self.load(slot).map(|load| &load.source);
+        !self.is_grouped && matches!(source, Some(Source::Document { is_array: true, .. }))
     }
 
     fn arrange(&mut self, arrangement: &Arrangement<'_>) -> Result<Arrange, CommandError> {
@@ -333,6 +343,12 @@ impl<'a> Planner<'a> {
         Ok(match self.schema.field(path) {
             None if path == b"__key" => Source::Key,
             Some((id, field)) if field.kind == FieldKind::Numeric && !is_json && !field.no_index => Source::Stored(id),
+            // Steps sort and compare a sortable field by its first value, in every dialect.
+            Some((_, field)) if field.is_sortable && is_json => {
+                let projection = Projection::new(self.schema, path, 1)?;
+                let is_array = dialect >= ARRAY_DIALECT && field.kind == FieldKind::Numeric;
+                Source::Document { projection, is_array }
+            }
             _ => Source::Document {
                 projection: Projection::new(self.schema, path, dialect)?,
                 is_array: is_json && dialect >= ARRAY_DIALECT,

@@ -362,6 +362,8 @@ impl Items {
         let mut values = std::mem::take(&mut self.values);
         Ok(Some(if is_list {
             Value::List(values.into())
+        } else if matches!(operation, Operation::Quantile(_)) {
+            values.pop().unwrap_or(Value::Number(f64::NAN))
         } else {
             values.pop().unwrap_or(Value::Number(self.taken as f64))
         }))

@@ -12,6 +12,8 @@ use crate::search::schema::{Field, FieldId, FieldKind, Schema};
 
 /// Meters in each unit of distance.
 const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
+/// A radius that exceeds every distance on Earth.
+const WHOLE_EARTH_M: f64 = 1e8;
 const SHAPE_OPERATORS: [&str; 4] = ["WITHIN", "CONTAINS", "INTERSECTS", "DISJOINT"];
 
 impl Node {
@@ -152,8 +154,9 @@ fn geo(field: Option<FieldId>, [longitude, latitude, radius]: [f64; 3], unit: &[
         return Err(CommandError::coded("Invalid GeoFilter lat/lon"));
     }
     let radius_m = radius * unit_m;
-    if radius_m <= 0.0 || !radius_m.is_finite() {
+    if radius_m <= 0.0 || radius_m.is_nan() {
         return Err(CommandError::coded("Invalid GeoFilter radius"));
     }
+    let radius_m = if radius_m.is_finite() { radius_m } else { WHOLE_EARTH_M };
     Ok(field.map_or(Node::Nothing, |field| Node::Geo { field, longitude, latitude, radius_m }))
 }

@@ -30,6 +30,8 @@ impl Parser<'_> {
         if term.form == Form::Bare && term.is_whole() && self.is_ignored(&text) {
             return Ok(None);
         }
+        // Words are indexed without their escapes.
+        let text = if term.form == Form::Parameter { unescape(&text) } else { text };
         Ok(Some(match pattern(term, text) {
             _ if fields.is_empty() => Node::Nothing,
             Pattern::Exact(word) if word.is_empty() => self.empty_text(fields)?,
@@ -79,6 +81,10 @@ impl Parser<'_> {
         let Some((id, field)) = resolved else { return Ok(Node::Nothing) };
         if !field.index_empty && patterns.contains(&Pattern::Exact(Vec::new())) {
             return Err(CommandError::coded(NEEDS_INDEXEMPTY));
+        }
+        // No pattern matches an empty term, but `w'*'` selects every tag.
+        if field.index_empty && patterns.iter().any(matches_any_text) {
+            patterns.push(Pattern::Exact(Vec::new()));
         }
         Ok(Node::Tag { field: id, patterns })
     }
@@ -175,6 +181,10 @@ fn sequence(fields: &[FieldId], mut words: Vec<Vec<u8>>) -> Node {
         1 => Node::Word { fields: fields.to_vec(), pattern: Pattern::Exact(words.remove(0)), stems: false },
         _ => Node::Phrase { fields: fields.to_vec(), words },
     }
+}
+
+fn matches_any_text(pattern: &Pattern) -> bool {
+    matches!(pattern, Pattern::Wildcard(text) if !text.is_empty() && text.iter().all(|byte| *byte == b'*'))
 }
 
 fn pattern(term: Term<'_>, text: Vec<u8>) -> Pattern {

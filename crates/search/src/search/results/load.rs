@@ -35,6 +35,8 @@ enum Source {
     HashNumber(Vec<u8>),
     FirstMatch(Path),
     AllMatches(Path),
+    /// Like `AllMatches`, but a single match that is no array is returned by itself.
+    SortableMatches(Path),
 }
 
 impl Projection {
@@ -50,9 +52,13 @@ impl Projection {
             (KeyType::Json, _) => {
                 let path = Path::parse(identifier)
                     .map_err(|_| CommandError::coded(format!("Invalid JSONPath '{}'", excerpt(identifier))))?;
-                // RediSearch returns a sortable field from its stored sort value, which is never an array.
-                let is_array = dialect >= ARRAY_DIALECT && !field.is_some_and(|field| field.is_sortable);
-                if is_array { Source::AllMatches(path) } else { Source::FirstMatch(path) }
+                if dialect < ARRAY_DIALECT {
+                    Source::FirstMatch(path)
+                } else if field.is_some_and(|field| field.is_sortable) {
+                    Source::SortableMatches(path)
+                } else {
+                    Source::AllMatches(path)
+                }
             }
         }))
     }
@@ -74,13 +80,18 @@ impl Projection {
             Source::HashNumber(name) => {
                 hash_value(entry, name, now_ms).map(|text| parse_f64(&text).map_or(Loaded::Text(text), Loaded::Number))
             }
-            Source::FirstMatch(path) | Source::AllMatches(path) => {
+            Source::FirstMatch(path) | Source::AllMatches(path) | Source::SortableMatches(path) => {
                 let Some(document) = json::read(entry) else { return Ok(None) };
                 let failed = |error: json::Error| CommandError::err(format!("cannot load a JSON path: {error}"));
                 let matches = budget
                     .spend_on_path(document.size(), |limit| path.select(document.value(), limit))
                     .map_err(failed)?;
-                if matches!(self.0, Source::AllMatches(_)) && !matches.is_empty() {
+                let is_array = match self.0 {
+                    Source::AllMatches(_) => !matches.is_empty(),
+                    Source::SortableMatches(_) => matches!(matches[..], [Value::Array(_)] | [_, _, ..]),
+                    _ => false,
+                };
+                if is_array {
                     budget
                         .spend_on_path(document.size(), |limit| {
                             matches.iter().try_for_each(|value| limit.spend_bytes(value.size()))

@@ -14,6 +14,7 @@ use super::error;
 use super::value::{Value, Work};
 use crate::resp::CommandError;
 use crate::search::arguments::excerpt;
+use crate::types::json;
 
 use function::Function;
 
@@ -26,6 +27,8 @@ pub enum Expression {
     Property {
         slot: usize,
         name: Box<[u8]>,
+        /// Does the slot hold the JSON array of a path's matches, of which the first is meant?
+        is_array: bool,
     },
     Not(Box<Expression>),
     /// A left-associative chain of operators. It is stored as a list, so that a long chain does not deepen the tree.
@@ -59,14 +62,38 @@ impl Expression {
         parser::parse(text, resolve)
     }
 
+    /// Makes the expression read the first match from each slot that `holds_array`.
+    pub fn mark_arrays(&mut self, holds_array: &dyn Fn(usize) -> bool) {
+        match self {
+            Expression::Constant(_) => {}
+            Expression::Property { slot, is_array, .. } => *is_array = holds_array(*slot),
+            Expression::Not(operand) => operand.mark_arrays(holds_array),
+            Expression::Chain(first, rest) => {
+                first.mark_arrays(holds_array);
+                for (_, operand) in rest {
+                    operand.mark_arrays(holds_array);
+                }
+            }
+            Expression::Call(_, arguments) => {
+                for argument in arguments {
+                    argument.mark_arrays(holds_array);
+                }
+            }
+        }
+    }
+
     /// Evaluates the expression on `row`. Reading a missing property is an error, except in `exists`.
     pub fn evaluate(&self, row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
         work.charge(NODE_NS)?;
         match self {
             Expression::Constant(value) => Ok(value.clone()),
-            Expression::Property { slot, name } => match &row[*slot] {
+            Expression::Property { slot, name, is_array } => match &row[*slot] {
                 Value::Missing => {
                     Err(error(format!("{}: has no value, consider using EXISTS if applicable", excerpt(name))))
+                }
+                Value::Text(text) if *is_array => {
+                    work.charge(text.len())?;
+                    Ok(first_string(text).unwrap_or_else(|| row[*slot].clone()))
                 }
                 value => Ok(value.clone()),
             },
@@ -122,11 +149,18 @@ impl Operator {
             Operator::Add => arithmetic(|a, b| a + b),
             Operator::Subtract => arithmetic(|a, b| a - b),
             Operator::Multiply => arithmetic(|a, b| a * b),
-            Operator::Divide => arithmetic(|a, b| if b == 0.0 { f64::NAN } else { a / b }),
-            Operator::Remainder => arithmetic(|a, b| a.trunc() % b.trunc()),
+            Operator::Divide => arithmetic(|a, b| a / b),
+            Operator::Remainder => arithmetic(|a, b| a % b),
             Operator::Power => arithmetic(f64::powf),
         }
     }
+}
+
+/// The first element of a JSON array, if it is a string.
+fn first_string(array: &[u8]) -> Option<Value> {
+    let elements = array.strip_prefix(b"[").filter(|elements| elements.starts_with(b"\""))?;
+    let (first, _) = json::Document::parse_prefix(elements).ok()?;
+    if let json::Value::String(text) = first.value() { Some(Value::text(text)) } else { None }
 }
 
 /// The order of two values, if they are comparable. Null is less than all other values. Text that is compared with a

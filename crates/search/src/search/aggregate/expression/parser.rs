@@ -80,7 +80,7 @@ impl<'a> Parser<'a, '_> {
             [b'@', next, ..] if is_name_byte(*next) || *next == b'\\' => {
                 self.offset += 1;
                 let name = self.unescaped(is_name_byte);
-                Ok(Expression::Property { slot: (self.resolve)(&name)?, name: name.into() })
+                Ok(Expression::Property { slot: (self.resolve)(&name)?, name: name.into(), is_array: false })
             }
             &[quote @ (b'"' | b'\''), ..] => {
                 self.offset += 1;

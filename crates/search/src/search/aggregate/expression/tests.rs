@@ -2,7 +2,7 @@ use super::*;
 use crate::base::rng::Rng;
 use crate::search::aggregate::EXPRESSION_DEPTH_MAX;
 
-/// Expressions with their results in RediSearch 2.10.5.
+/// Expressions with their results in RediSearch 2.10.5. Division by zero and remainders of fractions follow 8.10.
 const RECORDED: &str = r#"
 1/3 => 0.333333333333
 123456789012345678 => 123456789012345680
@@ -10,11 +10,13 @@ const RECORDED: &str = r#"
 0.00001 => 1e-05
 1234567890123.5 => 1.23456789012e+12
 -0 => 0
-1/0 => nan
+1/0 => inf
+-1/0 => -inf
+0/0 => nan
 log(0) => -inf
 -inf => -inf
 -7%3 => -1
-7.5%2 => 1
+7.5%2 => 1.5
 7%0 => nan
 -2^2 => 4
 2*3%4 => 2
