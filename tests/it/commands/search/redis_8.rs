@@ -25,9 +25,9 @@ fn a_text_parameter_may_have_escapes() {
 OK
 > HSET k t 'wi\-fi'
 (int) 1
-> FT.SEARCH idx $w LIMIT 0 0 PARAMS 2 w 'wi\-fi' DIALECT 2
+> FT.SEARCH idx $W LIMIT 0 0 PARAMS 2 W 'wi\-fi' DIALECT 2
 [(int) 1]
-> FT.SEARCH idx $w LIMIT 0 0 PARAMS 2 w wi-fi DIALECT 2
+> FT.SEARCH idx $W LIMIT 0 0 PARAMS 2 W wi-fi DIALECT 2
 [(int) 1]
 "]);
 }
