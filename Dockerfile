@@ -42,17 +42,17 @@ RUN for name in redis valkey; do \
   done
 # Debian 12 has Redis 7.0, under the BSD license. The package's file checkers are Redis's server under other names.
 # Its private directories would hide a file that is mounted in them from other users.
-RUN apt-get update && apt-get install -y --no-install-recommends redis-tools \
+RUN apt-get update && apt-get install -y --no-install-recommends netcat-openbsd redis-tools \
   && rm -rf /var/lib/apt/lists/* /usr/bin/redis-check-aof /usr/bin/redis-check-rdb \
     /etc/redis /var/lib/redis /var/log/redis
-COPY deploy/packaging/container-cli /usr/local/bin/
-RUN cd /usr/local/bin && chmod 755 container-cli \
+COPY deploy/packaging/container-cli deploy/packaging/container-nc /usr/local/bin/
+RUN cd /usr/local/bin && chmod 755 container-cli container-nc && ln -s container-nc nc \
   && ln -sf container-cli redis-cli && ln -sf container-cli valkey-cli \
   && ln -s /usr/bin/redis-benchmark valkey-benchmark && ln -s container-start docker-entrypoint.sh
 # Scripts for the Alpine images use `[[`, and expect `sh -c` to exec a single command. Debian's dash does neither.
 RUN ln -sf bash /bin/sh
-# A new volume starts empty, and any user can write to it.
-RUN find /data -mindepth 1 -delete && chmod 1777 /data
+# A new volume starts empty, and any user can write to it. Valkey's image has the second directory for Unix sockets.
+RUN find /data -mindepth 1 -delete && install -d -m 1777 -o 999 -g 999 /data /run/valkey
 ENV RUSSET_DEFAULT_PROTECTED_MODE=no
 # Some builders discard changes to a directory after it is declared a volume.
 VOLUME /data

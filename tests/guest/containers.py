@@ -155,6 +155,22 @@ class DropIn(ServerTestCase):
         self.assertEqual(run("find volume ! -uid 999"), "")
         self.assertEqual(run("stat -c %a volume/dump.rdb"), "600")
 
+    def test_variables_keep_the_user_and_the_owners(self) -> None:
+        run("install -d -m 777 -o 1234 shared")
+        for variable, user in ("SKIP_FIX_PERMS", "999:999"), ("SKIP_DROP_PRIVS", "0:0"):
+            self.start(f"-e {variable}=1 -v ./shared:/data drop-in")
+            self.assertEqual(server_user(), user)
+            self.stop()
+            self.assertEqual(run("stat -c %u shared"), "1234")
+
+    def test_clients_connect_by_valkeys_socket_directory_and_uri_and_by_netcat(self) -> None:
+        socket = "/run/valkey/valkey.sock"
+        self.start(f"--user 1234 drop-in --unixsocket {socket}")
+        for address in f"-s {socket}", f"-u valkey://127.0.0.1:{PORT}":
+            self.assertEqual(run(f"docker exec server valkey-cli {address} PING"), "PONG")
+        for address in f"127.0.0.1 {PORT}", f"127.0.0.1:{PORT}":
+            run(f"docker exec server nc -w 60 -vz {address}")
+
     def test_any_user_can_write_to_a_new_volume(self) -> None:
         run("install -m 644 /dev/null mounted.conf")
         config = "/etc/redis/redis.conf"
