@@ -22,14 +22,17 @@ STEPS: dict[str, Callable[[Version], None]] = {
     "grow": scenarios.grow,
     "shrink": scenarios.shrink,
     "roll-back-scaling": scenarios.roll_back_scaling,
+    "repair-pod": scenarios.repair_pod,
     "kill-node": scenarios.kill_node,
     "drain": scenarios.drain,
     "reconfigure": scenarios.reconfigure,
+    "shrink-without-hooks": scenarios.shrink_without_hooks,
     "small-memory": full_cache.small_memory,
     "memory": full_cache.memory,
     "tls-proxy": scenarios.tls_proxy,
     "standalone": scenarios.standalone,
     "sentinel": scenarios.sentinel,
+    "sentinel-upgrade": scenarios.sentinel_upgrade,
 }
 
 

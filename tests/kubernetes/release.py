@@ -18,7 +18,7 @@ HELM_WAIT = "--wait", f"--timeout={3 * TIMEOUT_SECONDS}s"
 CONFIG = "--config=/etc/russet/node/russet.conf"
 # A node has one emulated CPU. Memory sizes, probes and timeouts keep the chart's defaults.
 VALUES = {
-    "auth": {"password": PASSWORD},
+    "auth": {"password": PASSWORD, "busSecret": "the-bus-secret-of-the-testbed"},
     "resources": {"requests": {"cpu": "100m"}},
     "joinResources": {"requests": {"cpu": "50m"}, "limits": {"memory": "64Mi"}},
 }
@@ -45,15 +45,30 @@ class Server:
 
 def install(version: Version, *settings: str) -> None:
     """Replaces the installed release and its volumes."""
-    run("helm", "uninstall", NAME, "--ignore-not-found")
-    kubectl("delete", "jobs,pods,persistentvolumeclaims", "--all")
+    uninstall()
     options = [f"--set={setting}" for setting in settings]
     run("helm", "install", *version.arguments(), "--values=-", *options, *HELM_WAIT, stdin=json.dumps(VALUES))
+
+
+def uninstall() -> None:
+    run("helm", "uninstall", NAME, "--ignore-not-found")
+    kubectl("delete", "jobs,pods,persistentvolumeclaims", "--all")
 
 
 def upgrade(version: Version, *settings: str) -> None:
     options = [f"--set={setting}" for setting in settings]
     run("helm", "upgrade", *version.arguments(), "--reuse-values", *options, *HELM_WAIT)
+
+
+def start_upgrade(version: Version, setting: str) -> None:
+    """Upgrades without waiting for the pods."""
+    run("helm", "upgrade", *version.arguments(), "--reuse-values", f"--set={setting}")
+
+
+def render(version: Version, *options: str) -> str:
+    """Renders the chart with the installed release's values, and without access to Kubernetes."""
+    installed = run("helm", "get", "values", NAME, "--output=json")
+    return run("helm", "template", *version.arguments(), "--namespace=default", "--values=-", *options, stdin=installed)
 
 
 def roll_back() -> None:

@@ -1,14 +1,16 @@
 """The operations on a release. Each step installs the release that it needs, unless that is running."""
 
+import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from datetime import datetime
 from functools import partial
 
 import release
 from nodes import NODES
 from release import NAME, Access, Server, Version, cluster_tool, describe, masters_per_node
-from testbed import SLOWDOWN, CommandError, is_ready, kubectl, resources, wait_for
+from testbed import SLOWDOWN, TIMEOUT_SECONDS, CommandError, Resource, is_ready, kubectl, resources, wait_for
 from workload import PROXY_SERVICE, ClusterRouter, Router, SentinelRouter, Workload
 
 
@@ -165,6 +167,59 @@ def roll_back_scaling(version: Version) -> None:
     assert_shape(3, 2)
 
 
+def shrink_without_hooks(version: Version) -> None:
+    """Follows "Shrinking without Helm's hooks" in docs/helm.md."""
+    require_cluster(version)
+    setting = "--set=replicasPerShard=0"
+    with operation("remove the replicas with helm template and kubectl"):
+        kubectl("delete", "job", f"{NAME}-shrink", "--ignore-not-found")
+        job = release.render(version, setting, "--show-only=templates/shrink-job.yaml")
+        kubectl("create", "--filename=-", stdin=job)
+        kubectl("wait", f"job/{NAME}-shrink", "--for=condition=Complete", f"--timeout={TIMEOUT_SECONDS}s")
+        kubectl("apply", "--filename=-", stdin=release.render(version, setting, "--no-hooks"))
+    assert list(map(len, Access().shards())) == [1, 1, 1]
+    # Helm's record still has the replicas, which would mislead the next step.
+    release.uninstall()
+
+
+def repair_pod(version: Version) -> None:
+    """Follows "Rolling restarts" in docs/helm.md."""
+    require_cluster(version)
+    with operation("repair a replica's pod, and then restart the others") as shards:
+        broken = min(replica.pod for _, replica in shards)
+        kubectl("set", "image", f"pod/{broken}", "russet=registry.test/russet:missing")
+        wait_for("the pod to fail", lambda: not is_ready(pods_by_name()[broken]))
+        before = pods_by_name()
+
+        set_update_strategy({"type": "OnDelete", "rollingUpdate": None})
+        release.start_upgrade(version, restart_setting())
+        kubectl("delete", "pod", broken)
+        wait_for("the repair", lambda: replaced_pods(before) and all(map(is_ready, pods_by_name().values())))
+        assert replaced_pods(before) == {broken}
+        set_update_strategy({"type": "RollingUpdate"})
+    assert replaced_pods(before) == set(before)
+    assert_spread()
+
+
+def set_update_strategy(strategy: Resource) -> None:
+    kubectl("patch", "statefulset", NAME, "--patch", json.dumps({"spec": {"updateStrategy": strategy}}))
+
+
+def restart_setting() -> str:
+    """A setting that changes every pod's template."""
+    return f"podAnnotations.restart=at-{time.time_ns()}"
+
+
+def pods_by_name() -> dict[str, Resource]:
+    """The pods of servers and sentinels."""
+    pods = resources("pods", f"--selector=app.kubernetes.io/instance={NAME}")
+    return {pod["metadata"]["name"]: pod for pod in pods}
+
+
+def replaced_pods(before: dict[str, Resource]) -> set[str]:
+    return {name for name, pod in pods_by_name().items() if pod["metadata"]["uid"] != before[name]["metadata"]["uid"]}
+
+
 def configure(*directives: object) -> None:
     """Sets directives on all servers, until they restart."""
     access = Access()
@@ -198,3 +253,24 @@ def sentinel(version: Version) -> None:
     with operation("delete the master's pod", SentinelRouter) as ((master, replica),):
         kubectl("delete", "pod", master.pod)
     assert Access().shards()[0][0].pod == replica.pod
+
+
+def sentinel_upgrade(version: Version) -> None:
+    if release.values().get("mode") != "sentinel":
+        release.install(version, "mode=sentinel")
+    before = pods_by_name()
+    with operation("restart the servers and the sentinels by an upgrade", SentinelRouter):
+        release.upgrade(version, restart_setting())
+    assert replaced_pods(before) == set(before)
+    # Kubernetes stops the next pod only when the last one is ready.
+    pauses = {name: seconds_until_ready(pod) for name, pod in pods_by_name().items()}
+    print(f"    guest s from start to readiness: {pauses}")
+    assert min(pauses.values()) >= 10
+
+
+def seconds_until_ready(pod: Resource) -> float:
+    """Both times come from the clock of the pod's node."""
+    status = pod["status"]
+    started_at = status["containerStatuses"][0]["state"]["running"]["startedAt"]
+    ready_at = next(one["lastTransitionTime"] for one in status["conditions"] if one["type"] == "Ready")
+    return (datetime.fromisoformat(ready_at) - datetime.fromisoformat(started_at)).total_seconds()

@@ -10,17 +10,20 @@ import time
 from testbed import RUN, CommandError, create, kubectl, resources, run
 
 # A node's first two disks are its own.
-DISKS = {f"vd{letter}": RUN / f"vd{letter}.ext4" for letter in string.ascii_lowercase[2:12]}
+DISKS = {f"vd{letter}": RUN / f"vd{letter}.ext4" for letter in string.ascii_lowercase[2:22]}
+# Public charts claim up to this size by default. The files are sparse.
+DISK_GB = 10
 
 
 def erase(name: str) -> None:
-    run("mkfs.ext4", "-q", "-F", "-m0", "-E", "discard,lazy_itable_init=0", "-T", "largefile", DISKS[name], "4G")
+    options = "-q", "-F", "-m0", "-E", "discard,lazy_itable_init=0", "-T", "largefile"
+    run("mkfs.ext4", *options, DISKS[name], f"{DISK_GB}G")
 
 
 def offer(name: str) -> None:
     every_node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
     spec = {
-        "capacity": {"storage": "4Gi"},
+        "capacity": {"storage": f"{DISK_GB}Gi"},
         "accessModes": ["ReadWriteOnce"],
         "local": {"path": f"/dev/{name}", "fsType": "ext4"},
         # Deleted files free their space on the host.
