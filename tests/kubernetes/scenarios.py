@@ -197,6 +197,7 @@ def repair_pod(version: Version) -> None:
         wait_for("the repair", lambda: replaced_pods(before) and all(map(is_ready, pods_by_name().values())))
         assert replaced_pods(before) == {broken}
         set_update_strategy({"type": "RollingUpdate"})
+        kubectl("rollout", "status", f"statefulset/{NAME}", f"--timeout={3 * TIMEOUT_SECONDS}s")
     assert replaced_pods(before) == set(before)
     assert_spread()
 
