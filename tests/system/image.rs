@@ -12,7 +12,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::client::Conn;
 use crate::environment;
-use crate::server::{Server, ServerProcess, free_port};
+use crate::server::{Server, ServerProcess, free_port, signal};
 use crate::wait::wait_until;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_russet");
@@ -390,4 +390,22 @@ fn stdout_of(command: &mut Command) -> String {
     let output = output_of(command);
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+#[test]
+fn a_server_that_is_pid_1_leaves_no_zombies() {
+    let image = Image::new();
+    if !image.command(&["unshare", "--pid", "--fork", "true"]).status().is_ok_and(|status| status.success()) {
+        environment::skip("cannot create a PID namespace");
+        return;
+    }
+    // `/proc` is not mounted again, so it shows the child's ID outside the namespace.
+    let script = "(read -r pid _ </proc/self/stat; echo $pid >../child; exec sleep 1000) & exec redis-server";
+    let _server = image.start(image.command(&["unshare", "--pid", "--kill-child", "sh", "-c", script]));
+    assert_eq!(image.connect().info("process_id"), 1);
+    let read_child = || fs::read_to_string(image.path("child")).unwrap_or_default();
+    wait_until("the child has started", || read_child().ends_with('\n'));
+    let child = read_child();
+    signal("KILL", child.trim());
+    wait_until("the child is reaped", || !Path::new("/proc").join(child.trim()).exists());
 }

@@ -214,6 +214,11 @@ fn start(
     let poll = mio::Poll::new().map_err(|error| reason(&error))?;
     let waker = mio::Waker::new(poll.registry(), JOBS).map_err(|error| reason(&error))?;
     let jobs = Jobs::new(waker);
+    // A container's first process inherits the orphans of probes, whose zombies would exhaust its process limit. After
+    // `Jobs::new`, only a sentinel needs the exit status of a child, for its scripts.
+    if pid == 1 && role == Role::Server {
+        sys::reap_children_automatically();
+    }
     let waker = jobs.waker();
     http::listen(&mut changes.borrow_mut().http, &config, jobs.wake())
         .map_err(|_| StartError::logged(&format!("Failed listening on port {} (http), aborting.", config.http_port)))?;

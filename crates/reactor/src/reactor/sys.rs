@@ -276,6 +276,12 @@ pub(super) fn ignore_sigpipe() {
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
 }
 
+/// Makes the kernel reap this process's children when they exit. Their exit status can then no longer be read.
+pub(super) fn reap_children_automatically() {
+    // SAFETY: a signal that is ignored runs no handler.
+    unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
+}
+
 /// Terminates the process without waiting for its other threads. The handlers of an orderly exit could need locks that
 /// those threads hold.
 pub(super) fn exit_immediately(code: i32) -> ! {
