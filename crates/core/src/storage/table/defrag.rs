@@ -73,7 +73,9 @@ mod tests {
     fn entries_are_compacted_into_few_pages_after_random_deletions() {
         let (mut rng, mut mover) = (Rng::new(3), Mover::default());
         let mut table = Table::new(HashSeed::new(9));
-        let keys = if cfg!(miri) { 200 } else { 40_000u64 };
+        // The last run of each size class stays sparse. Arm's larger pages need more keys to keep its share small.
+        let scale = if cfg!(target_arch = "aarch64") { 16 } else { 1 };
+        let keys = if cfg!(miri) { 200 } else { 40_000u64 * scale };
         for n in 0..keys {
             let (key, value) = (n.to_be_bytes(), vec![n as u8; [100, 300, 900][n as usize % 3]]);
             table.insert_new(table.hash(&key), &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
