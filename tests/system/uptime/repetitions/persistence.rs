@@ -87,9 +87,7 @@ fn resync(pair: &mut Pair, numbers: Range<usize>) {
 
 fn fail_over_and_back(pair: &mut Pair, numbers: Range<usize>) {
     fail_over(&mut pair.first.conn, &mut pair.second.conn, numbers.clone());
-    fail_over(&mut pair.second.conn, &mut pair.first.conn, numbers.clone());
-    // A replica's input buffers keep the size of its largest read, which depends on timing. A new link resets them.
-    resync(pair, numbers);
+    fail_over(&mut pair.second.conn, &mut pair.first.conn, numbers);
 }
 
 /// The successor then writes far more than its backlog holds.

@@ -47,10 +47,20 @@ pub fn cron(server: &mut Server) {
         return;
     }
     acknowledge_if_due(server);
+    release_idle_stream(server);
     // Stop refusing a master that has lost its data, once the refusal period has expired.
     lost_data::cron(&mut server.replication, server.now.mono);
     connect_ack_link_if_due(&mut ReplicationContext::of(server));
     connect_if_due(server);
+}
+
+/// Frees the input buffers of an idle link, which would otherwise keep the size of its largest read.
+fn release_idle_stream(server: &mut Server) {
+    let Some(master) = &mut server.replication.master else { return };
+    let is_idle = server.now.mono.since(master.last_io) >= SECOND_US / 2;
+    if is_idle && master.stream.is_empty() {
+        master.stream.clear();
+    }
 }
 
 /// Closes the link if the master has sent nothing for `repl-timeout`.
