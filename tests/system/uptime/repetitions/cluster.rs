@@ -25,8 +25,13 @@ cases! {
     key_by_key_slot_migrations: start(), Plan::repeat(4).noise(THREAD_NOISE_BYTES), migrate_by_key;
 }
 
+/// A cluster can be healthy before all of its bus links are open. A late link would look like a leaked descriptor.
 fn start() -> Six {
-    Six::start_with(&OPTIONS)
+    let mut six = Six::start_with(&OPTIONS);
+    six.until("each node has a link to and from each other node", |six| {
+        (0..6).all(|index| six.ask::<Vec<redis::Value>>(index, "CLUSTER LINKS").len() == 2 * 5)
+    });
+    six
 }
 
 /// Each subscriber to a shard channel has a link of its own.

@@ -40,6 +40,8 @@ impl Probe {
 
     /// Waits until no figure reaches a new minimum any more, and returns the minima. On a stalled machine they may be
     /// too high, which can hide a leak but fails no test.
+    ///
+    /// For a count, the last value is returned instead, because a link that reconnects lowers it only briefly.
     pub(super) fn settle(&mut self) -> Footprint {
         // The first INFO allocates the state of the later ones.
         self.measure();
@@ -51,6 +53,8 @@ impl Probe {
                 if current.value < lowest.value {
                     lowest.value = current.value;
                     lowered_at = Instant::now();
+                } else if matches!(current.unit, Unit::Count) {
+                    lowest.value = current.value;
                 }
             }
             if lowered_at.elapsed() < SETTLED_AFTER { Err("the figures keep falling") } else { Ok(()) }
