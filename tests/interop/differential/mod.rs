@@ -22,6 +22,11 @@ use crate::environment;
 type Allowance = (&'static str, fn(&[Vec<u8>], &Reply, &Reply) -> bool, &'static str);
 
 const ALLOWED: &[Allowance] = &[
+    (
+        "ACL",
+        |argv, got, wanted| argv.len() == 2 && argv[1] == b"CAT" && got.texts().starts_with(&wanted.texts()),
+        "Russet also lists the categories of newer types and of modules",
+    ),
     ("BITCOUNT", |argv, _, _| argv.len() == 3, "a start without an end is accepted, as in Valkey"),
     (
         "HPEXPIREAT",
