@@ -7,7 +7,7 @@
 //! 3. The target sends REQUEST-PAUSE. When little is left to send, the source pauses writes to the slots, sends the
 //!    rest, and PAUSED.
 //! 4. REQUEST-FAILOVER is answered with FAILOVER-GRANTED. The target's claim on the bus completes the migration.
-//!    Without it the source keeps the slots and resumes writes after a timeout.
+//!    Without it the source keeps the slots and resumes writes after a timeout (`reclaim`).
 //!
 //! | `MoveState` | event | next state |
 //! |---|---|---|
@@ -53,6 +53,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::time_share;
 
+use super::reclaim::reclaim_if_unclaimed;
 use super::{export_redis, has_keys, import, import_redis, leftovers, tasks};
 use crate::dispatch::lookup_command;
 use crate::server::apply::follow_consumers;
@@ -71,7 +72,8 @@ const SECOND_US: u64 = 1_000_000;
 pub(crate) const LOST_TARGET: &str =
     "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information.";
 pub(crate) const SILENT: &str = "Timed out after too long with no interaction";
-const UNPAUSED_EARLY: &str = "Unpaused before migration completed (migration may have succeeded with lost writes)";
+pub(super) const UNPAUSED_EARLY: &str =
+    "Unpaused before migration completed (migration may have succeeded with lost writes)";
 pub(crate) const FLUSHED: &str = "Data was flushed";
 
 pub(crate) fn link(number: u64) -> LinkId {
@@ -912,56 +914,7 @@ pub fn cron(server: &mut Server) {
     server.slot_moves.ended.truncate(ended_count_max(&server.config));
 }
 
-/// Takes back granted slots that the target has not claimed. After half the pause timeout, this node asks the other
-/// nodes about the slots. After another half it asks again, and aborts the export once a majority has answered. It
-/// waits only for the first answers if the target has been replaced.
-fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at: MonoTime) {
-    let now = server.now;
-    let timeout_us = pause_timeout_us(&server.config);
-    let Some(cluster) = &mut server.cluster else { return };
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
-    // A replaced target claims nothing any more, so the writers need not wait for the timeout.
-    let is_urgent = is_target_replaced(cluster, export);
-    // A target claims the slots promptly or not at all, so the other nodes' view after half the timeout is final.
-    if !is_urgent && now.mono.since(granted_at) < timeout_us / 2 {
-        return;
-    }
-    debug_assert!(export.paused_at.is_some(), "writes stay paused while slots are granted");
-    if !cluster.is_up_to_date(now) {
-        // This node may have been replaced while it was partitioned, so it asks again once it is up to date.
-        export.others_asked_at = None;
-        return;
-    }
-    let Some(asked_at) = export.others_asked_at else {
-        cluster.ask_about_slots(now);
-        export.others_asked_at = Some(now.mono);
-        return;
-    };
-    let deadline = granted_at.plus_us(timeout_us).max(asked_at.plus_us(timeout_us / 2));
-    // Answers before the deadline do not count: a restarted target may have been confirmed since, and serve the slots.
-    let answers_since = if is_urgent { asked_at } else { deadline };
-    if now.mono < answers_since {
-        return;
-    }
-    // If a majority has answered, this takes a new epoch, which wins against a claim that the target has not announced.
-    let is_taken_back = cluster.take_slots_back(now, answers_since);
-    if is_taken_back {
-        abort(server, number, UNPAUSED_EARLY);
-    } else {
-        cluster.ask_about_slots(now);
-    }
-}
-
-/// Has another master of the target's shard taken over all its announced slots? The target is then down, or a replica.
-fn is_target_replaced(cluster: &Cluster, export: &Export) -> bool {
-    let nodes = cluster.nodes();
-    let Some(target) = nodes.find(&export.about.target).and_then(|key| nodes.get(key)) else { return false };
-    let has_successor = nodes.iter().any(|(_, node)| node.is_voter() && node.shard_id == target.shard_id);
-    let is_out_of_service = target.is_suspect() || target.is_replica();
-    is_out_of_service && !target.is_voter() && has_successor
-}
-
-fn pause_timeout_us(config: &Config) -> u64 {
+pub(super) fn pause_timeout_us(config: &Config) -> u64 {
     config.cluster_slot_migration_write_pause_timeout.max(1) as u64 * 1000
 }
 
