@@ -7,18 +7,11 @@ use std::ffi::c_int;
 
 use mlua::{Function, Lua, Result, Table, ffi};
 
+use super::codec_limits::{BYTE_WORK, BYTES_MAX, KEPT_MAX, TABLE_WORK};
 use super::lua_calls::{call_slow_path, push_owned};
 use super::machine;
 use crate::base::number::format_g;
 
-/// The maximum length of a JSON text on the fast path.
-const BYTES_MAX: usize = 256 << 10;
-/// A buffer of this size is kept for the next call.
-const KEPT_MAX: usize = 64 << 10;
-/// The cost of writing one byte, in bytes copied. `TABLE_WORK` is the cost of traversing a table, which is high because
-/// a table may have many empty slots.
-const BYTE_WORK: usize = 16;
-const TABLE_WORK: usize = 64 << 10;
 /// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 100;
 /// Integers up to this value are formatted without losing digits.

@@ -6,20 +6,13 @@ use std::ffi::c_int;
 
 use mlua::{Function, Lua, Result, ffi};
 
+use super::codec_limits::{BYTE_WORK, BYTES_MAX, KEPT_MAX, TABLE_WORK};
 use super::lua_calls::{call_slow_path, push_owned};
 use super::machine;
 use crate::scripting::msgpack_writer::{
     NESTING_MAX, write_array_header, write_boolean, write_map_header, write_nil, write_number, write_string,
 };
 
-/// The maximum length of a result on the fast path.
-const BYTES_MAX: usize = 256 << 10;
-/// A buffer of up to this size is kept for the next call.
-const KEPT_MAX: usize = 64 << 10;
-/// The cost of writing one byte, in bytes copied.
-const BYTE_WORK: usize = 16;
-/// The cost of traversing a table. It is high because a table may have many empty slots.
-const TABLE_WORK: usize = 64 << 10;
 /// The stack slots that packing needs: a key and a value for each level of nesting.
 const STACK_SLOTS: c_int = 2 * NESTING_MAX as c_int + 2;
 

@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 pub(super) mod c_strings;
+mod codec_limits;
 pub mod lua_bounded;
 pub mod lua_calls;
 pub mod lua_json;
