@@ -225,8 +225,9 @@ fn add_node_checks_the_rights_of_masteruser_before_it_joins() {
     lab.fails("cluster add-node @0 @1 --as-replica --yes --wait 60", "lacks +psync +replconf");
     lab.fails("cluster add-node @0 @1 --yes", "lacks +cluster|syncslots");
     assert_eq!(lab.call::<String>(1, "CLUSTER NODES").lines().count(), 1);
-    lab.call::<()>(1, "ACL SETUSER peer ~* +@all");
+    lab.call::<()>(1, "ACL SETUSER peer +cluster|syncslots");
     lab.ok("cluster add-node @0 @1 --yes");
+    assert!(lab.call::<u64>(1, "DBSIZE") > 0);
 }
 
 #[test]

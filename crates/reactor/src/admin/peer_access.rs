@@ -59,11 +59,13 @@ pub fn shares_bus_secret(one: &Fields, other: &Fields) -> bool {
 }
 
 fn cause(from: &Settings<'_>, to: &Settings<'_>, purpose: Purpose) -> Option<String> {
+    // A Russet target does not check the migrated writes against the user's rules.
+    let checks_writes = purpose == Purpose::SlotMigration && to.node.product().0 != "Russet";
     let (tls_directive, commands): (_, &[&str]) = match purpose {
         Purpose::Replication => ("tls-replication", &["psync", "replconf"]),
         Purpose::Proxy => ("tls-cluster", &["_proxy|hello", "acl|setuser"]),
-        Purpose::EmptySlotMigration => ("tls-cluster", &["cluster|syncslots"]),
-        Purpose::SlotMigration => ("tls-cluster", &["cluster|syncslots", "restore", "set", "del"]),
+        Purpose::SlotMigration if checks_writes => ("tls-cluster", &["cluster|syncslots", "restore", "set", "del"]),
+        Purpose::SlotMigration | Purpose::EmptySlotMigration => ("tls-cluster", &["cluster|syncslots"]),
     };
     let uses_tls = from.is_enabled(tls_directive);
     let has_password = !from.masterauth.is_empty();
@@ -93,7 +95,7 @@ fn cause(from: &Settings<'_>, to: &Settings<'_>, purpose: Purpose) -> Option<Str
     if has_password && is_open && from.config.text("masteruser").is_empty() {
         return Some("masterauth is set, but the default user has no password".to_owned());
     }
-    let keys = (purpose == Purpose::SlotMigration && !writes_every_key(&user)).then(|| "~*".to_owned());
+    let keys = (checks_writes && !writes_every_key(&user)).then(|| "~*".to_owned());
     let missing: Vec<String> = missing_rules(&user, commands).into_iter().chain(keys).collect();
     (!missing.is_empty()).then(|| format!("user {name:?} lacks {}", missing.join(" ")))
 }
