@@ -459,9 +459,26 @@ pub(super) fn words_of<'a>(directive: &Directive, values: &'a [Vec<u8>]) -> Resu
         // `save` without arguments means no save points.
         [] if directive.name() == "save" => Ok(vec![b""]),
         [] => Err("wrong number of arguments".to_owned()),
-        [value] if directive.is_list => Ok(value.split(|byte| *byte == b' ').collect()),
+        [value] if directive.is_list => Ok(split_list(value)),
         _ => Ok(values.iter().map(Vec::as_slice).collect()),
     }
+}
+
+/// Splits a list that was given as one argument. Its words may still have their quotes, as when `--save ""` reaches the
+/// server without a shell. An empty list is one empty word.
+fn split_list(value: &[u8]) -> Vec<&[u8]> {
+    let mut words: Vec<&[u8]> = Vec::new();
+    for word in value.split(u8::is_ascii_whitespace) {
+        match word {
+            [] => {}
+            [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => words.push(inner),
+            _ => words.push(word),
+        }
+    }
+    if words.is_empty() {
+        words.push(b"");
+    }
+    words
 }
 
 /// Whether a path names a TOML file.

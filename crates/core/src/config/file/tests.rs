@@ -69,6 +69,27 @@ fn line_numbers_of_command_line_options_continue_after_the_file() {
 }
 
 #[test]
+fn a_list_in_one_argument_may_have_quotes_and_extra_spaces() {
+    let table = [
+        ("save", "\"\"", ""),
+        ("save", "''", ""),
+        ("save", " ", ""),
+        ("save", "\"60\" \"1\"", "60 1"),
+        ("save", "60  1", "60 1"),
+        ("bind", "\"127.0.0.1\"", "127.0.0.1"),
+        ("shutdown-on-sigterm", "\"nosave\"", "nosave"),
+        ("latency-tracking-info-percentiles", "\"\"", ""),
+    ];
+    for (name, value, expected) in table {
+        let option = format!("--{name}");
+        let loaded = load_with("", &[option.as_str(), value]).expect("a valid option");
+        let directive = Directive::find(name.as_bytes()).expect("a directive");
+        assert_eq!(directive.show(&loaded.config), expected.as_bytes(), "{name} {value}");
+    }
+    assert!(refusal("", &["--save", "\"60 1\""]).contains("Invalid save parameters"));
+}
+
+#[test]
 fn errors_read_as_those_of_redis() {
     let table: &[(&str, &[&str], &str)] = &[
         ("timeout abc", &[], "2\n>>> 'timeout abc'\nargument couldn't be parsed into an integer"),
