@@ -394,14 +394,23 @@ fn stdout_of(command: &mut Command) -> String {
 
 #[test]
 fn a_server_that_is_pid_1_leaves_no_zombies() {
+    assert_reaps_as_pid_1("redis-server");
+}
+
+#[test]
+fn a_sentinel_that_is_pid_1_leaves_no_zombies() {
+    assert_reaps_as_pid_1("valkey-sentinel ../russet.conf");
+}
+
+fn assert_reaps_as_pid_1(command: &str) {
     let image = Image::new();
     if !image.command(&["unshare", "--pid", "--fork", "true"]).status().is_ok_and(|status| status.success()) {
         environment::skip("cannot create a PID namespace");
         return;
     }
     // `/proc` is not mounted again, so it shows the child's ID outside the namespace.
-    let script = "(read -r pid _ </proc/self/stat; echo $pid >../child; exec sleep 1000) & exec redis-server";
-    let _server = image.start(image.command(&["unshare", "--pid", "--kill-child", "sh", "-c", script]));
+    let script = format!("(read -r pid _ </proc/self/stat; echo $pid >../child; exec sleep 1000) & exec {command}");
+    let _server = image.start(image.command(&["unshare", "--pid", "--kill-child", "sh", "-c", &script]));
     assert_eq!(image.connect().info("process_id"), 1);
     let read_child = || fs::read_to_string(image.path("child")).unwrap_or_default();
     wait_until("the child has started", || read_child().ends_with('\n'));

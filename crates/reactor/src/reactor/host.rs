@@ -421,6 +421,11 @@ impl Host for RealHost {
             ended.push((*number, end));
             false
         });
+        // A container's first process inherits the orphans of probes. Reaping them while a script runs could discard
+        // that script's exit status.
+        if self.programs.is_empty() && std::process::id() == 1 {
+            sys::reap_exited_children();
+        }
         ended
     }
 

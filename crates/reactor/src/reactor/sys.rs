@@ -282,6 +282,12 @@ pub(super) fn reap_children_automatically() {
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
 }
 
+/// Reaps the children that have exited, and discards their exit status.
+pub(super) fn reap_exited_children() {
+    // SAFETY: waitpid accepts a null pointer for the status.
+    while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}
+}
+
 /// Terminates the process without waiting for its other threads. The handlers of an orderly exit could need locks that
 /// those threads hold.
 pub(super) fn exit_immediately(code: i32) -> ! {
