@@ -50,7 +50,8 @@ RUN cd /usr/local/bin && chmod 755 container-cli container-nc && ln -s container
   && ln -sf container-cli redis-cli && ln -sf container-cli valkey-cli \
   && ln -s /usr/bin/redis-benchmark valkey-benchmark && ln -s container-start docker-entrypoint.sh
 # Scripts for the Alpine images use `[[`, and expect `sh -c` to exec a single command. Debian's dash does neither.
-RUN ln -sf bash /bin/sh
+# Some call the shell by its Alpine name.
+RUN ln -sf bash /bin/sh && ln -s bash /bin/ash
 # A new volume starts empty, and any user can write to it. Valkey's image has the second directory for Unix sockets.
 RUN find /data -mindepth 1 -delete && install -d -m 1777 -o 999 -g 999 /data /run/valkey
 ENV RUSSET_DEFAULT_PROTECTED_MODE=no

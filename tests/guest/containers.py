@@ -186,7 +186,8 @@ class DropIn(ServerTestCase):
         self.assertEqual(run(f"docker exec -e VALKEYCLI_AUTH=secret server valkey-cli {ADDRESS} -t 60 PING"), "PONG")
 
     def test_the_shell_understands_double_brackets_and_execs_a_single_command(self) -> None:
-        self.assertEqual(run("docker run --rm drop-in sh -c '[[ ab == a* ]] && echo matches'"), "matches")
+        for name in ("sh", "ash"):
+            self.assertEqual(run(f"docker run --rm drop-in {name} -c '[[ ab == a* ]] && echo matches'"), "matches")
         # A block scalar in YAML ends with a newline.
         for command in ("valkey-server --appendonly yes", "redis-server --appendonly yes\n"):
             self.start(f"drop-in sh -c {shlex.quote(command)}")

@@ -233,12 +233,22 @@ fn the_drop_in_entry_point_takes_over_only_the_data_directory_and_drops_root() {
         assert!(status.contains(line), "{status}");
     }
     assert!(image.ask("SAVE").contains("OK"));
-    assert_eq!(fs::metadata(image.path("data/dump.rdb")).expect("the RDB file").mode() & 0o777, 0o600);
     for name in ["data", "data/nested", "data/nested/file", "data/dump.rdb"] {
         assert_eq!(owner(&image.path(name)), SERVER_USER, "{name}");
     }
     for name in [".", "russet.conf", "outside", "outside/file", "outside/linked"] {
         assert_eq!(owner(&image.path(name)), 0, "{name}");
+    }
+}
+
+#[test]
+fn the_drop_in_entry_point_replaces_only_the_default_umask() {
+    for (umask, mode) in [("022", 0o600), ("027", 0o640)] {
+        let image = Image::new();
+        let script = format!("umask {umask}; exec {DROP_IN_ENTRY_POINT}");
+        let _server = image.start(image.command(&["sh", "-c", &script]));
+        assert!(image.ask("SAVE").contains("OK"));
+        assert_eq!(fs::metadata(image.path("data/dump.rdb")).expect("the RDB file").mode() & 0o777, mode, "{umask}");
     }
 }
 
