@@ -225,3 +225,22 @@ fn memory_usage_without_sampling_finds_a_single_large_element() {
     let growth = memory_usage(&mut node, "k SAMPLES 0") - before;
     assert!((1e6..1.1e6).contains(&growth), "{growth}");
 }
+
+#[test]
+fn memory_usage_samples_the_groups_consumers_and_producers_of_a_stream() {
+    for command in [
+        "'XGROUP', 'CREATE', 'k', name, 0",
+        "'XGROUP', 'CREATECONSUMER', 'k', 'g', name",
+        "'XADD', 'k', 'IDMP', name, 'id', '*', 'f', 'v'",
+    ] {
+        let mut node = TestNode::new(&[]);
+        node.ask("XGROUP CREATE k g 0 MKSTREAM");
+        node.ask(&format!("EVAL \"for name = 1000, 2000 do redis.call({command}) end\" 0"));
+        // The first long name is in the sample and must count once. The second is outside it.
+        for character in ['0', 'z'] {
+            node.ask(&format!("EVAL \"local name = string.rep('{character}', 1000000) redis.call({command})\" 0"));
+        }
+        let missed = memory_usage(&mut node, "k SAMPLES 0") - memory_usage(&mut node, "k");
+        assert!((0.9e6..1.1e6).contains(&missed), "{command}: {missed}");
+    }
+}

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 
-use super::{Name, StreamId};
+use super::{Name, StreamId, estimate_total};
 use crate::storage::ordered::OrderedMap;
 use crate::storage::shared::Shared;
 
@@ -123,11 +123,18 @@ impl Additions {
 
     /// Bytes of all allocations.
     pub fn memory_bytes(&self) -> usize {
+        self.sampled_bytes(usize::MAX)
+    }
+
+    /// Like `memory_bytes`, from a sample of the producers.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
         let producers = self.producers.iter().map(|(name, producer)| {
             let each = 32 * producer.by_id.len();
             name.bytes().len() + 64 + producer.by_id.memory_bytes() + producer.in_order.memory_bytes() + each
         });
-        size_of::<Additions>() + self.producers.memory_bytes() + producers.sum::<usize>()
+        size_of::<Additions>()
+            + self.producers.memory_bytes()
+            + estimate_total(producers, self.producers.len(), samples)
     }
 
     /// Asserts that each producer's `by_id` and `in_order` hold the same records.

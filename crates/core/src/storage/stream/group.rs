@@ -7,7 +7,7 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::ops::Bound;
 
-use super::StreamId;
+use super::{StreamId, estimate_total};
 use crate::storage::mover::{Mover, TreePath};
 use crate::storage::ordered::OrderedMap;
 use crate::storage::shared::Shared;
@@ -259,11 +259,16 @@ impl ConsumerGroup {
 
     /// Bytes of all allocations, estimated where there are many.
     pub fn memory_bytes(&self) -> usize {
+        self.sampled_bytes(usize::MAX)
+    }
+
+    /// Like `memory_bytes`, from a sample of the consumers.
+    pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
         let consumers = self.consumers().map(|(name, consumer)| {
             name.bytes().len() + 24 + size_of::<Consumer>() + 8 + consumer.pending.memory_bytes()
         });
         let own = size_of::<ConsumerGroup>() + 8 + self.pending.memory_bytes() + self.by_time.memory_bytes();
-        own + self.consumers.memory_bytes() + consumers.sum::<usize>()
+        own + self.consumers.memory_bytes() + estimate_total(consumers, self.consumers.len(), samples)
     }
 
     /// Asserts that the three indexes of pending entries agree.

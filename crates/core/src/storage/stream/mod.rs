@@ -27,6 +27,8 @@ pub use node::{Entries, Entry, Node, NodeLimits};
 const NODES_MOVED: usize = 4;
 /// The number of nodes sampled to estimate the memory of a stream.
 const MEMORY_SAMPLES: usize = 64;
+/// The number of groups, consumers or producers that count as one sample of a memory estimate.
+const NAMES_PER_SAMPLE: usize = 16;
 
 /// A stream.
 #[derive(Clone, Default)]
@@ -351,7 +353,7 @@ impl Stream {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 
-    /// Like `memory_bytes`, from at most `samples` nodes at each end.
+    /// Like `memory_bytes`, from at most `samples` nodes at each end, and a sample of the groups and producers.
     pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
         // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();
@@ -361,10 +363,11 @@ impl Stream {
         let sampled = self.nodes.iter().take(first).chain(from_end);
         let bytes: usize = sampled.map(|(_, node)| node.memory_bytes()).sum();
         let content = (bytes as u128 * all as u128 / (first + last).max(1) as u128) as usize;
-        let groups = self.groups().map(|(name, group)| name.bytes().len() + 24 + group.memory_bytes());
-        let additions = self.additions.as_ref().map_or(0, |additions| additions.memory_bytes());
+        let groups = self.groups().map(|(name, group)| name.bytes().len() + 24 + group.sampled_bytes(samples));
+        let groups = estimate_total(groups, self.groups.len(), samples);
+        let additions = self.additions.as_ref().map_or(0, |additions| additions.sampled_bytes(samples));
         let trees = self.nodes.memory_bytes() + self.groups.memory_bytes();
-        size_of::<Stream>() + content + trees + groups.sum::<usize>() + additions
+        size_of::<Stream>() + content + trees + groups + additions
     }
 
     /// Asserts that counts, order and the views of pending entries agree.
@@ -444,6 +447,19 @@ impl<'a> Iterator for RangeBack<'a> {
             self.entries = Some(node.entries(*id));
         }
     }
+}
+
+/// Estimates the sum of `count` sizes from the first ones. The others count with the median, so that one group with a
+/// large backlog is not multiplied.
+fn estimate_total(sizes: impl Iterator<Item = usize>, count: usize, samples: usize) -> usize {
+    let measured_max = samples.saturating_mul(NAMES_PER_SAMPLE);
+    if count <= measured_max {
+        return sizes.sum();
+    }
+    let mut measured: Vec<usize> = sizes.take(measured_max).collect();
+    measured.sort_unstable();
+    let median = measured.get(measured.len() / 2).copied().unwrap_or(0);
+    measured.iter().sum::<usize>() + median * (count - measured.len())
 }
 
 #[cfg(test)]
