@@ -26,6 +26,10 @@ fn a_replica_shows_and_times_the_commands_of_its_master() {
     }
     commands.retain(|command| !command.starts_with("\"SELECT") && !command.starts_with("\"PING"));
     assert_eq!(commands, ["\"MULTI\"", "\"SETRANGE\" \"key\" \"5000000\" \"x\"", "\"DEL\" \"key\"", "\"EXEC\""]);
-    let statistics: String = info::field(&on_replica.ask_inline("INFO commandstats"), "cmdstat_setrange");
-    assert!(statistics.starts_with("calls=1,") && !statistics.contains(",usec=0,"), "{statistics}");
+    let report = on_replica.ask_inline("INFO commandstats");
+    assert!(report.contains("cmdstat_multi:calls=1,"), "{report}");
+    for field in ["cmdstat_setrange", "cmdstat_exec"] {
+        let statistics: String = info::field(&report, field);
+        assert!(statistics.starts_with("calls=1,") && !statistics.contains(",usec=0,"), "{field}: {statistics}");
+    }
 }

@@ -166,6 +166,7 @@ fn execute_slice(
         wants_ack_link: false,
     };
     let mut in_multi = false;
+    let mut multi_begun_us = None;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     // What was noted while loading a file, or for the clients of a writable replica, is not part of the stream.
@@ -184,14 +185,21 @@ fn execute_slice(
             None => {}
             Some(name) if name.eq_ignore_ascii_case(b"multi") => {
                 in_multi = true;
+                multi_begun_us = Some(server.host.mono_us());
                 server.propagation.begin_unit();
+                count_control_command(server, &argv, 0);
             }
             Some(name) if name.eq_ignore_ascii_case(b"exec") => {
                 in_multi = false;
                 server.propagation.end_unit();
                 deliver::after_command(server);
+                // As on a master, the duration of EXEC includes that of its commands.
+                let ended_us = server.host.mono_us();
+                let begun_us = multi_begun_us.take().unwrap_or(ended_us);
+                count_control_command(server, &argv, ended_us.saturating_sub(begun_us));
             }
             Some(name) if name.eq_ignore_ascii_case(b"replconf") => {
+                count_control_command(server, &argv, 0);
                 let is_getack = argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
                 if is_getack {
                     // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second
@@ -200,6 +208,7 @@ fn execute_slice(
                 }
             }
             Some(name) if name.eq_ignore_ascii_case(b"ping") => {
+                count_control_command(server, &argv, 0);
                 let is_link_request = argv.get(1) == Some(&LINK_REQUEST);
                 if is_link_request {
                     slice.wants_ack_link = true;
@@ -235,6 +244,14 @@ fn execute_slice(
         }
     }
     Ok(slice)
+}
+
+/// Counts a command that `execute_slice` handles itself in `INFO commandstats`.
+fn count_control_command(server: &mut Server, argv: &[&[u8]], duration_us: u64) {
+    let Ok(id) = crate::dispatch::find_command(server, argv) else { return };
+    let stats = &mut server.commands.entry_mut(id).stats;
+    stats.calls += 1;
+    stats.usec += duration_us;
 }
 
 /// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The
