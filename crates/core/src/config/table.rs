@@ -707,7 +707,7 @@ directives! {
             /// Default value difference of IGNORE.
             "ts-ignore-max-val-diff" => ts_ignore_max_val_diff: Text = Text::from("0"), MODIFIABLE, Shape::Text(timeseries::difference);
             /// Threads of RedisTimeSeries for queries across shards. Russet runs them on the event loop.
-            "ts-num-threads" => ts_num_threads: i32 = 3, IMMUTABLE.or(UNUSED), int(1, 16);
+            "ts-num-threads" => ts_num_threads: i32 = 3, UNUSED, int(1, 16);
             /// Default retention period of a time series, in milliseconds (0 keeps all samples).
             "ts-retention-policy" => ts_retention_policy: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
         }

@@ -113,3 +113,24 @@ fn directives_set_the_defaults_and_create_rules() {
         ",
     );
 }
+
+#[test]
+fn the_ignored_number_of_threads_can_be_set() {
+    assert_eq!(TestNode::new(&[]).ask("CONFIG SET ts-num-threads 2"), "OK");
+}
+
+#[test]
+fn command_docs_name_the_release_that_added_a_command() {
+    let mut node = TestNode::new(&[]);
+    for (since, names) in [
+        ("1.0.0", "TS.ADD TS.RANGE TS.MRANGE TS.MGET"),
+        ("1.4.0", "TS.REVRANGE TS.MREVRANGE"),
+        ("1.6.0", "TS.DEL"),
+        ("8.10.0", "TS.NRANGE TS.NREVRANGE TS.READ TS.QUERYLABELS"),
+    ] {
+        for name in names.split(' ') {
+            let docs = node.ask(&format!("COMMAND DOCS {name}"));
+            assert!(docs.contains(&format!("since {since}")), "{docs}");
+        }
+    }
+}

@@ -49,6 +49,7 @@ fn ts_create(cx: &mut DataContext<'_>) -> CommandResult {
 const TS_ALTER: Command = Command {
     info: CommandInfo {
         name: "ts.alter",
+        complexity: "O(N), N the number of old and new labels",
         summary: "Changes the options or the labels of a time series.",
         arguments: &[KEY, RETENTION, CHUNK_SIZE, POLICY, IGNORE, LABELS],
         ..TS_CREATE.info

@@ -45,7 +45,12 @@ const TS_RANGE: Command = Command {
 };
 
 const TS_REVRANGE: Command = Command {
-    info: CommandInfo { name: "ts.revrange", summary: "Like TS.RANGE, with the latest sample first.", ..TS_RANGE.info },
+    info: CommandInfo {
+        name: "ts.revrange",
+        since: "1.4.0",
+        summary: "Like TS.RANGE, with the latest sample first.",
+        ..TS_RANGE.info
+    },
     handler: Handler::Data(|cx| run(cx, range::<true>)),
 };
 
@@ -84,6 +89,7 @@ pub(super) fn reply_range(cx: &mut DataContext<'_>, query: Query) -> Result<Outc
 const TS_NRANGE: Command = Command {
     info: CommandInfo {
         name: "ts.nrange",
+        since: "8.10.0",
         arity: Arity::AtLeast(5),
         summary: "Returns a range of several time series, with one row for each time.",
         flags: READ.flags.or(Flags::MOVABLEKEYS),

@@ -126,6 +126,7 @@ fn ts_info(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
 const TS_READ: Command = Command {
     info: CommandInfo {
         name: "ts.read",
+        since: "8.10.0",
         arity: Arity::AtLeast(3),
         complexity: "O(N), N the number of samples returned",
         summary: "Returns the samples from a time on, and can wait for them.",

@@ -32,6 +32,7 @@ const TS_QUERYINDEX: Command = Command {
 const TS_QUERYLABELS: Command = Command {
     info: CommandInfo {
         name: "ts.querylabels",
+        since: "8.10.0",
         summary: "Returns the label names, or the values of a label, of the time series that match filters.",
         arguments: &[oneof("kind", &[token("labels", "LABELS"), string("label").token("VALUES")]), FILTER.optional()],
         ..TS_QUERYINDEX.info
@@ -77,6 +78,7 @@ const TS_MRANGE: Command = Command {
 const TS_MREVRANGE: Command = Command {
     info: CommandInfo {
         name: "ts.mrevrange",
+        since: "1.4.0",
         summary: "Like TS.MRANGE, with the latest sample first.",
         ..TS_MRANGE.info
     },

@@ -187,6 +187,7 @@ fn incremented(cx: &DataContext<'_>, sign: f64, exists: bool) -> Result<Sample, 
 const TS_DEL: Command = Command {
     info: CommandInfo {
         name: "ts.del",
+        since: "1.6.0",
         arity: Arity::Exactly(4),
         complexity: "O(N), N the number of chunks in the range",
         summary: "Removes the samples in a range of times.",
