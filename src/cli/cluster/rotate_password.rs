@@ -154,7 +154,7 @@ fn plan(
     if arguments.revoke_old {
         plan.push("revoke the user's other passwords; open connections stay logged in".to_owned());
         let file = if arguments.rollout.no_persist { None } else { options.config.as_ref() };
-        plan.extend(file.map(|path| format!("replace the user's password in {}", path.display())));
+        plan.extend(file.map(|path| format!("if {} has the user's password, replace it there", path.display())));
         if !is_announced {
             plan.push(
                 "warning: this password is new to the nodes; clients without it can no longer connect".to_owned(),

@@ -126,7 +126,10 @@ pub async fn differences(client: &Client, reference: &Node, node: &Node) -> Resu
     let mut found = Vec::new();
     for (name, rules) in &expected.users.0 {
         match actual.users.0.get(name) {
-            None => found.push(format!("{address} lacks the user {name:?} of {reference}")),
+            None => found.push(format!(
+                "{address} lacks the user {name:?} of {reference}, and would refuse that user's clients; \
+                 create the user there first"
+            )),
             Some(own) if own != rules => found.push(format!("user {name:?} differs between {address} and {reference}")),
             Some(_) => {}
         }
