@@ -23,7 +23,8 @@ use crate::server::free_ports;
 const EXCLUDED: [&str; 4] = ["kubectl ", "helm ", "cargo install ", "scripts/test"];
 /// The beginnings of the blocks that `tests/interop/clients/recipes.rs` runs.
 const RECIPES: [&str; 3] = ["python\nimport time\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
-const PORTS: [u16; 15] = [7000, 7001, 7002, 7003, 7004, 7005, 7006, 6379, 6380, 8000, 8001, 8002, 8003, 8004, 8005];
+const PORTS: [u16; 18] =
+    [7000, 7001, 7002, 7003, 7004, 7005, 7006, 7007, 6379, 6380, 8000, 8001, 8002, 8003, 8004, 8005, 8006, 8007];
 
 const PRELUDE: &str = r#"
 exec {BASH_XTRACEFD}>&2
