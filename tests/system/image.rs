@@ -135,6 +135,19 @@ fn a_password_in_valkey_extra_flags_takes_effect() {
 }
 
 #[test]
+fn only_a_direct_call_can_override_valkey_extra_flags_that_it_repeats() {
+    for (program, password) in
+        [("container-start", "extra"), (DROP_IN_ENTRY_POINT, "extra"), ("valkey-server", "later")]
+    {
+        let image = Image::new();
+        let mut command = image.command(&[program, "--requirepass", "extra", "--requirepass", "later"]);
+        command.env("VALKEY_EXTRA_FLAGS", "--requirepass extra");
+        let _server = image.start(command);
+        assert!(image.ask(&format!("AUTH {password}")).contains("OK"), "{program}");
+    }
+}
+
+#[test]
 fn valkey_extra_flags_reach_a_sentinel_but_no_tool() {
     let image = Image::new();
     let start = |words: &[&str]| {
