@@ -332,6 +332,15 @@ fn the_drop_in_client_accepts_a_timeout_and_passes_other_words_unchanged() {
     assert!(report.contains("PONG"), "{report}");
 }
 
+/// A probe may compare both output streams with the expected reply.
+#[test]
+fn the_drop_in_client_does_not_warn_about_a_missing_locale() {
+    let server = Server::start(PROGRAM, &["--bind", "127.0.0.1"]);
+    let output = output_of(drop_in_client(server.port()).arg("PING").env("LC_ALL", "xx_XX.UTF-8"));
+    assert_eq!(output.stdout, b"PONG\n");
+    assert!(output.stderr.is_empty(), "{output:?}");
+}
+
 /// The subcommands of `--cluster` that Kubernetes operators run.
 #[test]
 fn the_drop_in_client_creates_grows_and_shrinks_a_cluster() {
