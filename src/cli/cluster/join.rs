@@ -113,7 +113,11 @@ pub(in crate::cli) async fn check_settings(
         let Ok(config) = session.client.fields(&node.address, &command).await else { continue };
         if let Some((first, reference)) = configs.first() {
             if !shares_bus_secret(&config, reference) {
-                bail!("{} and {} need the same cluster-bus-secret", first.address, node.address);
+                bail!(
+                    "{} and {} need the same cluster-bus-secret; to admit Redis or Valkey, set cluster-bus-require-auth no",
+                    first.address,
+                    node.address
+                );
             }
             if (config.text("tls-cluster") == "yes") != (reference.text("tls-cluster") == "yes") {
                 bail!("{} and {} need the same setting of tls-cluster", first.address, node.address);
@@ -191,7 +195,9 @@ pub(super) async fn join(
                 {
                     Some(format!("replica {address} has not synced"))
                 }
-                Some(node) if !node.is_cluster_up() => Some(format!("{address} does not serve yet")),
+                Some(node) if !node.is_cluster_up() => {
+                    Some(format!("{address} does not serve yet; check that the nodes can reach each other's bus ports"))
+                }
                 // Disagreements count only if all nodes are reachable, because new nodes learn nothing reliable about
                 // unreachable nodes.
                 Some(node) if survey.reachable().count() == survey.nodes.len() => survey.disagreement(node),
