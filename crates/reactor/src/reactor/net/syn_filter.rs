@@ -106,6 +106,14 @@ mod tests {
 
     use super::*;
 
+    /// Recent kernels require CAP_NET_ADMIN for a filter on a TCP socket.
+    fn may_attach_filter() -> bool {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let result = sys::attach_filter(&SockRef::from(&socket), &[PASS]);
+        !result.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    }
+
+    /// Without the permission for a filter, the listener must keep admitting every client.
     #[test]
     fn a_flooded_listener_admits_only_the_subnets_until_it_has_drained() {
         for (network, prefix, is_member) in [("127.0.0.0", 31, true), ("127.0.0.2", 31, false), ("::", 0, false)] {
@@ -118,7 +126,7 @@ mod tests {
             for now_us in [0, FLOOD_US] {
                 filter.update(now_us, &listener, true, &subnets);
             }
-            if !is_member {
+            if !is_member && may_attach_filter() {
                 assert_eq!(connect(50).unwrap_err().kind(), ErrorKind::TimedOut);
                 filter.update(FLOOD_US, &listener, false, &subnets);
             }
