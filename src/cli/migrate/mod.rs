@@ -247,6 +247,11 @@ impl Migration<'_> {
             let source = if self.layout.sentinel.is_some() { &self.arguments.source.address } else { &master.address };
             text += &format!("\nThe old servers are replicas. To go back:\n  russet migrate {source} {old}");
             text.extend(self.arguments.master_name.iter().map(|name| format!(" --master-name {name}")));
+            let mut old_servers = shards.iter().flat_map(|shard| shard.old_servers());
+            if old_servers.any(|node| node.info.text("config_file").is_empty()) {
+                text +=
+                    " --no-persist\nThat command saves no roles, so follow it with CONFIG REWRITE on the new servers.";
+            }
             if !master.is_standalone() {
                 text += &format!(
                     "\nTo remove them, once no client has them as seeds:\n  russet cluster remove-node {source} {old}"

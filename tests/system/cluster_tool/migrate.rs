@@ -246,6 +246,18 @@ fn a_remote_replica_is_not_directed_to_a_loopback_address() {
 }
 
 #[test]
+fn the_printed_command_goes_back_to_a_server_without_a_configuration_file() {
+    let mut lab = Lab::new();
+    lab.launch(0, lab.tool("--port @0 --bind 127.0.0.1 --repl-diskless-sync-delay 0"));
+    lab.ok("ping @0 --wait 60");
+    start(&mut lab, 1..2, RUSSET, "");
+    let summary = lab.ok("migrate @0 @1 --yes");
+    let command = summary.lines().find_map(|line| line.strip_prefix("  russet ")).expect("a command");
+    lab.ok(&format!("{command} --yes"));
+    assert!(lab.call::<String>(0, "INFO replication").contains("role:master"));
+}
+
+#[test]
 fn a_target_must_not_share_files_with_the_source() {
     let mut lab = Lab::new();
     start(&mut lab, 0..1, RUSSET, "appendonly yes");
