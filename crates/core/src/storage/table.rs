@@ -130,10 +130,7 @@ impl Table {
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         let (segment, home) = self.home_of(hash);
-        let bucket = segment.bucket(home);
-        prefetch(bucket.cast());
-        // A displaced entry is usually in the next bucket, which shares the page and so costs no further TLB miss.
-        prefetch(bucket.wrapping_add(1).cast());
+        prefetch(segment.bucket(home).cast());
     }
 
     /// Prefetches the entry of `hash`. If there is none, prefetches the counters that adding it would change. Call it
@@ -152,13 +149,14 @@ impl Table {
         }
     }
 
-    /// The first entry that a lookup of `hash` would compare. It may belong to another key.
+    /// The first entry in the home bucket of `hash` whose tag matches. It may belong to another key.
     #[inline]
     fn likely_entry(&self, hash: u64) -> Option<RawEntry> {
-        let Position { segment, bucket, slot } = self.find(hash, |_| true)?;
+        let (segment, home) = self.home_of(hash);
         // SAFETY: buckets of a directory's segment are live; this only reads.
-        let bucket = unsafe { &*segment.bucket(bucket) };
-        bucket.slots[slot]
+        let bucket = unsafe { &*segment.bucket(home) };
+        let matches = match_tags(bucket, tag_of(hash));
+        if matches == 0 { None } else { bucket.slots[(matches.trailing_zeros() / 8) as usize] }
     }
 
     /// Prefetches the object or external string of this hash's entry after `prefetch_entry`. Returns the object without
