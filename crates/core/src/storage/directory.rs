@@ -108,7 +108,7 @@ impl<S: Segment> Directory<S> {
                 Child::Node(node) => {
                     let index = node.slot(hash);
                     child = &node.children[index];
-                    depth = node.child_depth(index);
+                    depth = node.child_depth(hash);
                 }
             }
         }
@@ -192,12 +192,9 @@ impl<S: Segment> Directory<S> {
             match child {
                 Child::Segment(segment) => return Some((segment, index as usize)),
                 Child::Node(node) => {
-                    let mut at = 0;
-                    while index >= node.counts[at] {
-                        index -= node.counts[at];
-                        at += 1;
-                    }
+                    let (at, index_in_child) = node.child_at(index);
                     child = &node.children[at];
+                    index = index_in_child;
                 }
             }
         }
@@ -268,7 +265,7 @@ fn split_below<S: Segment>(
 ) -> Option<Shared<Node<S>>> {
     let node = shared.make_mut();
     let index = node.slot(hash);
-    let depth = node.child_depth(index);
+    let depth = node.child_depth(hash);
     let sibling = match &mut node.children[index] {
         Child::Segment(segment) => Child::Segment(part(segment, depth)),
         Child::Node(child) => Child::Node(split_below(child, hash, part)?),
@@ -298,7 +295,7 @@ fn merge_below<S: Segment>(
             Child::Segment(_) => false,
         },
     };
-    let Some(neighbour) = shared.neighbour(index, hash) else { return merged };
+    let Some(neighbour) = shared.neighbour(hash) else { return merged };
     match (&shared.children[index], &shared.children[neighbour]) {
         (Child::Segment(a), Child::Segment(b)) if fits(a, b) => {}
         (Child::Node(a), Child::Node(b)) if a.can_join(b) => {}
@@ -306,7 +303,7 @@ fn merge_below<S: Segment>(
     }
     let node = shared.make_mut();
     // The lower child absorbs the higher one, which preserves the order.
-    let (low, high) = if bit(hash, node.child_depth(index) - 1) { (neighbour, index) } else { (index, neighbour) };
+    let (low, high) = if bit(hash, node.child_depth(hash) - 1) { (neighbour, index) } else { (index, neighbour) };
     let (high, low) = node.take(high, low);
     match (&mut node.children[low], high) {
         (Child::Segment(a), Child::Segment(b)) => absorb(a, b),
@@ -339,18 +336,41 @@ impl<S: Segment> Node<S> {
         ((hash << self.depth) >> (64 - self.bits)) as usize
     }
 
-    fn child_depth(&self, index: usize) -> u32 {
-        let run: usize = self.map.iter().map(|&slot| usize::from(usize::from(slot) == index)).sum();
-        self.depth + self.bits - run.trailing_zeros()
+    /// The depth of the child that covers `hash`.
+    fn child_depth(&self, hash: u64) -> u32 {
+        let at = self.map_index(hash);
+        // A child has an aligned run of 2^k slots, so flipping any of the k low bits of `at` stays within the child.
+        let run_bits = (0..self.bits).take_while(|&bit| self.map[at ^ (1 << bit)] == self.map[at]).count();
+        self.depth + self.bits - run_bits as u32
+    }
+
+    /// Finds the element with this index. Returns the index of its child, and its index within that child.
+    fn child_at(&self, mut index: u64) -> (usize, u64) {
+        const GROUP: usize = 16;
+        let mut child = 0;
+        // Skip whole groups of children first, because their sums need no branches.
+        for group in self.counts.as_chunks::<GROUP>().0 {
+            let count: u64 = group.iter().sum();
+            if index < count {
+                break;
+            }
+            index -= count;
+            child += GROUP;
+        }
+        while index >= self.counts[child] {
+            index -= self.counts[child];
+            child += 1;
+        }
+        (child, index)
     }
 
     /// Assigns to `sibling` the upper half of the slots of child `index`, which is the child that covers `hash`.
     fn place(&mut self, index: usize, hash: u64, sibling: Child<S>) {
-        if self.child_depth(index) == self.depth + self.bits {
+        if self.child_depth(hash) == self.depth + self.bits {
             self.map = self.map.iter().flat_map(|&slot| [slot, slot]).collect();
             self.bits += 1;
         }
-        let run = 1 << (self.depth + self.bits - self.child_depth(index));
+        let run = 1 << (self.depth + self.bits - self.child_depth(hash));
         let start = self.map_index(hash) & !(run - 1);
         self.map[start + run / 2..start + run].fill(self.children.len() as u8);
         self.counts[index] = self.children[index].count();
@@ -381,15 +401,15 @@ impl<S: Segment> Node<S> {
         half(high)
     }
 
-    /// The buddy of child `index`: the child that covers the other half of their common hash interval, if any.
-    fn neighbour(&self, index: usize, hash: u64) -> Option<usize> {
-        let depth = self.child_depth(index);
+    /// The buddy of the child that covers `hash`: the child that covers the other half of their common hash interval,
+    /// if any.
+    fn neighbour(&self, hash: u64) -> Option<usize> {
+        let depth = self.child_depth(hash);
         if depth == self.depth {
             return None;
         }
-        let run = 1 << (self.depth + self.bits - depth);
-        let neighbour = usize::from(self.map[self.map_index(hash) ^ run]);
-        (self.child_depth(neighbour) == depth).then_some(neighbour)
+        let neighbour_hash = hash ^ (1 << (64 - depth));
+        (self.child_depth(neighbour_hash) == depth).then(|| self.slot(neighbour_hash))
     }
 
     /// Removes child `index` and assigns its slots to the child `heir`. Returns the removed child and the new index of
@@ -518,7 +538,9 @@ impl<S: Segment> Child<S> {
             let run = node.map[at..].iter().take_while(|&&slot| usize::from(slot) == index).count();
             assert!(run.is_power_of_two() && at.is_multiple_of(run));
             let start = hash | ((at as u64) << (64 - node.depth - node.bits));
-            let (count, below) = node.children[index].check(start, node.child_depth(index), check);
+            let child_depth = node.depth + node.bits - run.trailing_zeros();
+            assert_eq!(node.child_depth(start), child_depth);
+            let (count, below) = node.children[index].check(start, child_depth, check);
             assert_eq!(count, node.counts[index]);
             assert_eq!(*height.get_or_insert(below), below, "all segments lie equally deep");
             total += count;
