@@ -36,6 +36,36 @@ enum Node<K, V> {
 
 type Child<K, V> = (K, Shared<Node<K, V>>);
 
+/// The totals of a map's first leaves.
+#[derive(Default)]
+struct MemorySample {
+    leaves: usize,
+    items: usize,
+    bytes: usize,
+}
+
+impl MemorySample {
+    /// Adds the leaves of `node`, until the sample has `MEMORY_SAMPLES` of them.
+    fn add_leaves<K, V>(&mut self, node: &Node<K, V>) {
+        match node {
+            Node::Leaf(items) => {
+                let capacity = items.len().next_power_of_two().min(items.len().next_multiple_of(GROWTH_MAX));
+                self.bytes += capacity * size_of::<(K, V)>() + size_of::<Node<K, V>>() + 8 + size_of::<Child<K, V>>();
+                self.items += items.len();
+                self.leaves += 1;
+            }
+            Node::Inner(children) => {
+                for (_, child) in children {
+                    if self.leaves == MEMORY_SAMPLES {
+                        return;
+                    }
+                    self.add_leaves(child);
+                }
+            }
+        }
+    }
+}
+
 impl<K, V> Default for OrderedMap<K, V> {
     fn default() -> OrderedMap<K, V> {
         OrderedMap { root: None, len: 0 }
@@ -267,20 +297,13 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     /// The memory of the nodes, excluding allocations owned by keys and values. It is exact for a map with few leaves,
     /// and estimated otherwise.
     pub fn memory_bytes(&self) -> usize {
-        let mut bytes = 0;
-        let mut items = 0;
-        let mut leaves = 0;
-        let mut run = self.run_from(Bound::Unbounded::<&K>);
-        while let Some((last, _)) = run.last()
-            && leaves < MEMORY_SAMPLES
-        {
-            let room = run.len().next_power_of_two().min(run.len().next_multiple_of(GROWTH_MAX));
-            bytes += room * size_of::<(K, V)>() + size_of::<Node<K, V>>() + 8 + size_of::<Child<K, V>>();
-            items += run.len();
-            leaves += 1;
-            run = self.run_from(Bound::Excluded(last));
+        let Some(root) = &self.root else { return 0 };
+        let mut sample = MemorySample::default();
+        sample.add_leaves(root);
+        if sample.items == self.len {
+            return sample.bytes;
         }
-        if items == self.len { bytes } else { (bytes as u128 * self.len as u128 / items.max(1) as u128) as usize }
+        (sample.bytes as u128 * self.len as u128 / sample.items.max(1) as u128) as usize
     }
 
     /// The approximate number of allocations that dropping the map frees.
