@@ -172,21 +172,24 @@ mod avx2 {
     /// Returns the number of values that it has handled.
     #[target_feature(enable = "avx2")]
     pub(super) fn raise_to_sixes(values: &mut [u8], packed: &[u8]) -> usize {
-        // Each half of the vector gets twelve bytes, and then each lane of 32 bits three of them.
-        let halves = _mm256_setr_epi32(0, 1, 2, 0, 3, 4, 5, 0);
-        let lanes = load(&std::array::from_fn(|index| (index % 16 / 4 * 3 + index % 4) as u8));
+        // Each lane of 16 bits gets the two bytes that hold a pair of values. The vector's low half is loaded from the
+        // first 16 of 24 bytes, and its high half from the last 16.
+        let lanes = load(&[
+            0, 1, 1, 2, 3, 4, 4, 5, 6, 7, 7, 8, 9, 10, 10, 11, // the low half
+            4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11, 12, 13, 14, 14, 15,
+        ]);
+        // Pairs start alternately at bit 0 and at bit 4. Multiplying by 16 and by 1 makes them all start at bit 4.
+        let factors = _mm256_set1_epi32(1 << 16 | 16);
         let mut done = 0;
-        for block in values.as_chunks_mut().0 {
-            let Some(source) = packed[done / 4 * 3..].first_chunk() else { break };
-            let bits = _mm256_shuffle_epi8(_mm256_permutevar8x32_epi32(load(source), halves), lanes);
-            let sixes =
-                [bits, _mm256_slli_epi32::<2>(bits), _mm256_slli_epi32::<4>(bits), _mm256_slli_epi32::<6>(bits)];
-            let mut others = _mm256_setzero_si256();
-            for (byte, six) in sixes.into_iter().enumerate() {
-                others = _mm256_or_si256(others, _mm256_and_si256(six, _mm256_set1_epi32(63 << (8 * byte))));
-            }
+        for (block, source) in values.as_chunks_mut().0.iter_mut().zip(packed.as_chunks::<24>().0) {
+            // SAFETY: both loads read 16 bytes within `source`, and need no alignment.
+            let bytes = unsafe { _mm256_loadu2_m128i(source[8..].as_ptr().cast(), source.as_ptr().cast()) };
+            let pairs = _mm256_mullo_epi16(_mm256_shuffle_epi8(bytes, lanes), factors);
+            let firsts = _mm256_and_si256(_mm256_srli_epi16::<4>(pairs), _mm256_set1_epi16(63));
+            let seconds = _mm256_and_si256(_mm256_srli_epi16::<2>(pairs), _mm256_set1_epi16(63 << 8));
+            let raised = _mm256_max_epu8(load(block), _mm256_or_si256(firsts, seconds));
             // SAFETY: both types consist of 32 bytes, for which every value is valid.
-            *block = unsafe { std::mem::transmute::<__m256i, Block>(_mm256_max_epu8(load(block), others)) };
+            *block = unsafe { std::mem::transmute::<__m256i, Block>(raised) };
             done += block.len();
         }
         done
