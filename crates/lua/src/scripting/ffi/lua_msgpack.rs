@@ -163,9 +163,9 @@ unsafe fn read_table(
         if depth > DEPTH_MAX || count > rest.len() || ffi::lua_checkstack(state, 8) == 0 {
             return None;
         }
-        // Do not preallocate: the table must grow as it does in Redis, so that scripts see the same key order and
-        // length.
-        ffi::lua_createtable(state, 0, 0);
+        // The table must end up as if it had grown element by element, because scripts see its key order and length.
+        let capacity = if is_map { 0 } else { array_capacity(count, rest) };
+        ffi::lua_createtable(state, capacity as c_int, 0);
         for index in 1..=count {
             if is_map {
                 rest = read(state, rest, depth)?;
@@ -184,4 +184,14 @@ unsafe fn read_table(
         }
     }
     Some(rest)
+}
+
+/// The number of slots to preallocate for an array of `count` elements, which start at `rest`. An array without a nil
+/// always grows to the next power of two. Any other array gets no slots.
+fn array_capacity(count: usize, rest: &[u8]) -> usize {
+    /// Longer input is not searched for a nil, because each of its arrays would repeat the search.
+    const SEARCHED_BYTES_MAX: usize = 512;
+    const NIL: u8 = 0xc0;
+    let may_have_nil = rest.len() > SEARCHED_BYTES_MAX || rest.contains(&NIL);
+    if count == 0 || may_have_nil { 0 } else { count.next_power_of_two() }
 }
