@@ -296,6 +296,12 @@ fn ranges_are_aggregated() {
         (nil)
         > AROP none 0 9 USED
         (int) 0
+        > ARSET rounded 0 0.1 9223372036854775807 -9223372036854775807
+        (int) 3
+        > AROP rounded 0 2 SUM
+        0
+        > AROP rounded 2 0 SUM
+        0.1
         > ARSET n 0 0.1 0.2 -0.3 0.5 1e-400 1e400 9223372036854775807
         (int) 0
         > AROP n 0 1 SUM

@@ -551,12 +551,11 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
     let operation = Operation::parse(&cx.argv[4..])?;
     let array = lookup(&mut cx.db, cx.argv[1])?;
     let reply = &mut cx.reply;
-    let indexes = range(start, end).0;
     let mut count = 0;
     match operation {
         Operation::Numbers(reduction) => {
             let mut result: Option<Number> = None;
-            for_each_item(array, indexes, |item| {
+            for_each_item(array, start, end, |item| {
                 if let Some(number) = Number::of(item) {
                     result = Some(result.map_or(number, |result| result.reduce(number, reduction)));
                 }
@@ -568,7 +567,7 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
         }
         Operation::Integers(reduce) => {
             let mut result: Option<i64> = None;
-            for_each_item(array, indexes, |item| {
+            for_each_item(array, start, end, |item| {
                 if let Some(number) = Number::of(item).and_then(Number::integer_part) {
                     result = Some(result.map_or(number, |result| reduce(result, number)));
                 }
@@ -580,20 +579,22 @@ fn arop(cx: &mut DataContext<'_>) -> CommandResult {
         }
         Operation::Match(value) => {
             let mut digits = itoa::Buffer::new();
-            for_each_item(array, indexes, |item| count += i64::from(*item.text_in(&mut digits) == *value));
+            for_each_item(array, start, end, |item| count += i64::from(*item.text_in(&mut digits) == *value));
             reply.int(count);
         }
         Operation::Used => {
-            for_each_item(array, indexes, |_| count += 1);
+            for_each_item(array, start, end, |_| count += 1);
             reply.int(count);
         }
     }
     Ok(Outcome::Done)
 }
 
-fn for_each_item(array: Option<&Array>, indexes: RangeInclusive<u64>, mut visit: impl FnMut(Item<'_>)) {
+/// Visits the elements from `start` to `end` in that direction, on which the rounding of a sum depends.
+fn for_each_item(array: Option<&Array>, start: u64, end: u64, mut visit: impl FnMut(Item<'_>)) {
     let Some(array) = array else { return };
-    array.visit(indexes, Order::Forward, |_, item| {
+    let (indexes, order) = range(start, end);
+    array.visit(indexes, order, |_, item| {
         visit(item);
         ControlFlow::Continue(())
     });
