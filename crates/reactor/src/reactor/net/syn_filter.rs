@@ -32,9 +32,13 @@ const IP_HEADER: u32 = -0x10_0000_i32 as u32;
 const TCP_FLAGS: u32 = 13;
 const SYN: u32 = 0x02;
 
-/// The listeners whose accept queue is not drained, by file descriptor.
 #[derive(Default)]
-pub(super) struct SynFilter(BTreeMap<RawFd, State>);
+pub(super) struct SynFilter {
+    /// The listeners whose accept queue is not drained, by file descriptor.
+    listeners: BTreeMap<RawFd, State>,
+    /// Whether the log has reported that the kernel refuses the filter.
+    has_warned: bool,
+}
 
 enum State {
     BehindSince(u64),
@@ -46,16 +50,23 @@ impl SynFilter {
     pub(super) fn update(&mut self, now_us: u64, listener: &Listener, is_behind: bool, subnets: &Subnets) {
         let Some(socket) = client_socket(listener) else { return };
         if !is_behind || subnets.networks.is_empty() {
-            if let Some(State::Filtered) = self.0.remove(&socket.as_raw_fd()) {
+            if let Some(State::Filtered) = self.listeners.remove(&socket.as_raw_fd()) {
                 sys::detach_filter(&socket);
             }
             return;
         }
-        let state = self.0.entry(socket.as_raw_fd()).or_insert(State::BehindSince(now_us));
+        let state = self.listeners.entry(socket.as_raw_fd()).or_insert(State::BehindSince(now_us));
         if matches!(*state, State::BehindSince(since_us) if now_us >= since_us + FLOOD_US) {
             *state = State::Filtered;
-            if let Err(error) = sys::attach_filter(&socket, &program(&subnets.networks)) {
-                log::verbose(&format!("Cannot reserve the listen queue for priority-subnets: {error}"));
+            let result = sys::attach_filter(&socket, &program(&subnets.networks));
+            if let Err(error) = result
+                && !self.has_warned
+            {
+                self.has_warned = true;
+                log::warning(&format!(
+                    "Cannot reserve the listen queue for priority-subnets: {error}. Recent Linux kernels require \
+                     CAP_NET_ADMIN for that. Operators can connect through a unixsocket instead."
+                ));
             }
         }
     }
@@ -113,9 +124,24 @@ mod tests {
         !result.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     }
 
-    /// Without the permission for a filter, the listener must keep admitting every client.
+    /// Writes a record for `scripts/report-skips`, or to stderr if that script is not in use.
+    fn report_skip() {
+        const RECORD: &[u8] = b"this kernel's socket filters need CAP_NET_ADMIN\tsyn_filter: dropping of connections\n";
+        let Some(path) = std::env::var_os("RUSSET_TEST_SKIP_LOG") else {
+            std::io::stderr().write_all(&[b"SKIPPED: ", RECORD].concat()).unwrap();
+            return;
+        };
+        let mut log = std::fs::File::options().create(true).append(true).open(path).unwrap();
+        log.write_all(RECORD).unwrap();
+    }
+
+    /// Without the permission for a filter, the server must warn, and the listener must keep admitting every client.
     #[test]
     fn a_flooded_listener_admits_only_the_subnets_until_it_has_drained() {
+        let is_permitted = may_attach_filter();
+        if !is_permitted {
+            report_skip();
+        }
         for (network, prefix, is_member) in [("127.0.0.0", 31, true), ("127.0.0.2", 31, false), ("::", 0, false)] {
             let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             let listener = Listener::Tcp(mio::net::TcpListener::from_std(socket.try_clone().unwrap()));
@@ -126,7 +152,8 @@ mod tests {
             for now_us in [0, FLOOD_US] {
                 filter.update(now_us, &listener, true, &subnets);
             }
-            if !is_member && may_attach_filter() {
+            assert_eq!(filter.has_warned, !is_permitted);
+            if !is_member && is_permitted {
                 assert_eq!(connect(50).unwrap_err().kind(), ErrorKind::TimedOut);
                 filter.update(FLOOD_US, &listener, false, &subnets);
             }
