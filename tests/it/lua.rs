@@ -96,3 +96,26 @@ fn a_remainder_is_rounded_alike_on_every_architecture() {
     // A fused multiply-subtract gives -27.
     assert_eq!(node.ask("EVAL \"return ARGV[1] % 1000003\" 0 1e18"), "(int) 0");
 }
+
+#[test]
+fn preallocation_in_cmsgpack_unpack_changes_neither_length_nor_key_order() {
+    // Holes and later insertions reveal the size of a table's array part. `unpack_one` never preallocates.
+    let script = "local function describe(t, count) \
+             local parts = {#t} \
+             t[count + 3], t[count + 2], t[2] = 1, 1, nil \
+             parts[2] = #t \
+             for key in pairs(t) do parts[#parts + 1] = key end \
+             return table.concat(parts, ' ') \
+         end \
+         for count = 0, 40 do \
+             for hole = 0, count do \
+                 local packed = string.char(0xdc, 0, count) \
+                 for index = 1, count do packed = packed .. string.char(index == hole and 0xc0 or 1) end \
+                 local _, grown = cmsgpack.unpack_one(packed) \
+                 if describe(cmsgpack.unpack(packed), count) ~= describe(grown, count) then return {count, hole} end \
+             end \
+         end \
+         return 1";
+    let mut node = crate::runner::TestNode::new(&[]);
+    assert_eq!(node.ask(&format!("EVAL \"{script}\" 0")), "(int) 1");
+}
