@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use russet::base::link::LinkEnd;
 use russet::base::slot::Slot;
 use russet::base::time::{MonoTime, Now};
-use russet::cluster::wire::{Packet, Status};
+use russet::cluster::wire::{Body, Kind, Packet, Status};
 use russet::cluster::{Cluster, Output, Settings};
 use russet::config::Config;
 
@@ -96,4 +96,28 @@ fn a_late_header_of_a_redis_candidate_leaves_its_slots_covered() {
     // An operator can demote a master without a new epoch.
     cluster.handle_received(at(60), link, &candidacy);
     assert_eq!(owner(&cluster), None);
+}
+
+#[test]
+fn a_pong_with_the_placeholder_id_of_another_handshake_drops_its_own_handshake() {
+    let file = format!("{} {IP}:7001@17001 myself,master - 0 0 1 connected\n", "1".repeat(40));
+    let mut cluster =
+        Cluster::restore(file.as_bytes(), Settings::of(&Config::default()), at(1), 1).expect("a valid file");
+    cluster.meet(at(1), IP.to_string(), 7002, 17002);
+    cluster.handle_timeout(at(1));
+    let link = loop {
+        if let Output::Connect { link, .. } = cluster.poll_output().expect("a connection attempt") {
+            break link;
+        }
+    };
+    cluster.handle_connected(at(1), link, IP, IP);
+    cluster.meet(at(1), IP.to_string(), 7003, 17003);
+    let (_, pending) = cluster.nodes().iter().last().expect("the second handshake");
+
+    let mut pong = Packet::parse(&first_ping(node('2', '1'))).expect("a valid packet");
+    pong.header.as_mut().expect("a header").sender = pending.id;
+    pong.body = Body::Heartbeat { kind: Kind::Pong, gossip: Vec::new(), extensions: Vec::new() };
+    cluster.handle_received(at(1), link, &pong.emit());
+    let peer_ports: Vec<u16> = cluster.nodes().iter().skip(1).map(|(_, node)| node.address.port).collect();
+    assert_eq!(peer_ports, [7003]);
 }

@@ -457,7 +457,8 @@ impl Cluster {
         let is_by_name = connection.is_by_name;
         let answered_at = self.sender_address(header, &peer_ip);
         if node.flags.has(NodeFlags::HANDSHAKE) {
-            let is_new_node = sender.is_none() && header.sender != self.nodes.myself().id && header.sender.is_valid();
+            // Neither this node's own ID nor the placeholder ID of a handshake is new.
+            let is_new_node = header.sender.is_valid() && self.nodes.find(&header.sender).is_none();
             if is_new_node {
                 self.complete_handshake(target, header);
                 return Some(target);
