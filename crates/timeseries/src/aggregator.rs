@@ -207,7 +207,10 @@ impl Accumulator {
         }
         let count = self.count as f64;
         let weight = if std::mem::replace(&mut self.is_mean, true) { count - 1.0 } else { 1.0 };
-        self.value = self.value / count * weight + value / count;
+        let mean = self.value / count * weight + value / count;
+        // Rounding must not make the mean of finite values infinite.
+        let are_finite = self.value.is_finite() && value.is_finite();
+        self.value = if are_finite { mean.clamp(f64::MIN, f64::MAX) } else { mean };
     }
 
     fn add_area(&mut self, sample: Sample) {

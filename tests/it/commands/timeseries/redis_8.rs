@@ -134,3 +134,15 @@ fn command_docs_name_the_release_that_added_a_command() {
         }
     }
 }
+
+#[test]
+fn the_mean_of_the_largest_numbers_is_finite() {
+    for value in ["1.7976931348623157e308", "-1.7976931348623157e308"] {
+        let mut node = TestNode::new(&[]);
+        for time in 1..=20 {
+            node.ask(&format!("TS.ADD a {time} {value}"));
+            let mean = node.ask("TS.RANGE a - + AGGREGATION avg 100");
+            assert!(mean.contains("1.7976931348623"), "{time} samples: {mean}");
+        }
+    }
+}
