@@ -218,6 +218,7 @@ pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &M
                 match migrate(session, step.source, step.target, &slots).await {
                     Ok(()) => break,
                     Err(error) if error.kind == ErrorKind::Reply && attempt < ATTEMPTS_MAX => {
+                        require_masters(session, step).await.map_err(with_progress)?;
                         bar.suspend(|| note(&format!("Retrying: {error}")));
                         tokio::time::sleep(Duration::from_millis(500 * attempt)).await;
                     }
@@ -232,6 +233,20 @@ pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &M
     }
     settled(session, &first.target.address).await?;
     Ok(total)
+}
+
+/// Fails if a failover has replaced the source or the target, because no retry can succeed then.
+async fn require_masters(session: &Session<'_>, step: &Move<'_>) -> Result<()> {
+    for node in [step.source, step.target] {
+        let view = View::fetch(&session.client, &node.address).await?;
+        let Some(member) = view.members.iter().find(|member| member.id == node.id()) else { continue };
+        // A source that has lost its last slot may follow the target. The retry then finds the move complete.
+        let follows_target = member.replicates(&step.target.member);
+        if !member.is_master() && !follows_target {
+            bail!("{} has become a replica by a failover or a failback, so the plan is outdated", node.address);
+        }
+    }
+    Ok(())
 }
 
 async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &SlotSet) -> Result<()> {

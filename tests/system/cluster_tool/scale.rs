@@ -1,9 +1,13 @@
 //! Commands that change the topology.
 
+use std::io::Read;
+use std::process::Stdio;
+
 use rustix::process::Signal;
 
 use super::harness::{Lab, RUSSET, Writes, expect, kill, wait_until};
 use crate::environment;
+use crate::server::signal;
 
 #[test]
 fn growing_and_shrinking_loses_no_write_even_if_the_tool_is_killed() {
@@ -39,6 +43,34 @@ fn growing_and_shrinking_loses_no_write_even_if_the_tool_is_killed() {
     assert_eq!((lab.shards().len(), lab.key_count()), (3, 2200));
     lab.ok("cluster add-node @0 @6 --replica-of @1 --yes");
     assert_eq!(lab.call::<u64>(6, "DBSIZE"), lab.call::<u64>(1, "DBSIZE"));
+}
+
+#[test]
+fn a_failover_after_the_plan_is_reported_and_a_second_run_completes_the_moves() {
+    let mut lab = Lab::cluster(3, 1, "");
+    lab.fill(500, "value");
+    lab.start(6, RUSSET, "");
+    let grow = "cluster add-node @0 @6 --yes --wait 120 --timeout 120";
+    let mut tool = lab.tool(grow).stderr(Stdio::piped()).spawn().expect("the tool starts");
+    let mut stderr = tool.stderr.take().expect("a pipe");
+    let mut printed = Vec::new();
+    while !printed.ends_with(b"Plan:") {
+        let mut byte = [0];
+        stderr.read_exact(&mut byte).expect("a plan");
+        printed.extend(byte);
+    }
+    signal("STOP", tool.id());
+    let failover = lab.tool("cluster failover @2 --yes --wait 60").status();
+    signal("CONT", tool.id());
+    let mut messages = String::new();
+    stderr.read_to_string(&mut messages).expect("text");
+    assert_eq!(tool.wait().expect("a status").code(), Some(1), "{messages}");
+    assert!(failover.expect("the tool runs").success());
+    assert!(messages.contains("has become a replica"), "{messages}");
+
+    lab.ok(grow);
+    assert!(lab.shards().iter().all(|shard| shard["slot_count"] == 4096));
+    assert_eq!(lab.key_count(), 500);
 }
 
 #[test]
