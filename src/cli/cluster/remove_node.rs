@@ -58,12 +58,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let survey = migrate::settled(session, seed).await?;
     let weights: Vec<(&Node, f64)> = survey.owners().map(|node| (node, f64::from(stays(&node)))).collect();
     let moves = migrate::plan(session, &weights, Scope::Drain, &arguments.migration).await?;
-    let mut orphans = Vec::new();
-    for node in
-        survey.nodes.iter().filter(stays).filter(|node| survey.master_of(node).is_some_and(|master| !stays(&master)))
-    {
-        orphans.push((node, master_with_fewest_replicas(&survey, node, &orphans, &leaving)?));
-    }
+    let orphans = reassign_orphans(&survey, &leaving)?;
     let mut plan: Vec<String> = moves.iter().map(ToString::to_string).collect();
     plan.extend(describe(&survey, &leaving, &orphans, arguments));
     if let Some(dry_run) = session.options.confirm(&plan)? {
@@ -77,7 +72,11 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if let Some(node) = survey.owners().find(|node| !stays(node)) {
         bail!("{} owns slots again, so no node was removed; repeat the command", node.address);
     }
-    for (replica, master) in orphans {
+    // A failover may also have given a remaining replica a master that leaves.
+    let is_planned = |replica: &Node| orphans.iter().any(|(planned, _)| planned.id() == replica.id());
+    let mut late_orphans = reassign_orphans(&survey, &leaving)?;
+    late_orphans.retain(|(replica, _)| !is_planned(replica));
+    for (replica, master) in orphans.into_iter().chain(late_orphans) {
         session.options.deadline().call(session, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
     }
     detach(session, &survey, &leaving, arguments.seed.address()).await?;
@@ -89,6 +88,24 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     let text = format!("Moved {} and removed {}.", counted(moved, "slot"), counted(leaving.len(), "node"));
     Ok(Outcome::message(text).with("moved_slots", moved))
+}
+
+/// Pairs each remaining replica that follows a leaving node with its next master.
+fn reassign_orphans<'a>(survey: &'a Survey, leaving: &[&str]) -> Result<Vec<(&'a Node, &'a Node)>> {
+    let stays = |node: &Node| !leaving.contains(&node.id());
+    let mut orphans = Vec::new();
+    for followed in survey.nodes.iter().filter(|node| !stays(node)) {
+        // After a failover, Redis can keep following the demoted master. Such a replica stays in its shard.
+        let shard_master = survey.master_of(followed).filter(|master| stays(master));
+        for replica in survey.replicas_of(followed).filter(|replica| stays(replica)) {
+            let master = match shard_master {
+                Some(master) => master,
+                None => master_with_fewest_replicas(survey, replica, &orphans, leaving)?,
+            };
+            orphans.push((replica, master));
+        }
+    }
+    Ok(orphans)
 }
 
 fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], arguments: &Arguments) -> Vec<String> {

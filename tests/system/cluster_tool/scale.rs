@@ -178,6 +178,31 @@ fn fix_does_not_move_a_slot_to_the_target_of_an_earlier_migration() {
 }
 
 #[test]
+fn removing_a_replica_first_reattaches_the_redis_replica_that_follows_it() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::cluster(3, 0, "--cluster-allow-replica-migration no");
+    lab.fill(500, "value");
+    lab.start(3, RUSSET, "");
+    lab.start(4, &redis, "");
+    lab.ok("cluster add-node @0 @3 @4 --replica-of @1 --yes --wait 60");
+    let [master, leaving] = [1, 3].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
+    // Redis reaches this state by a race in a failover. No command creates it.
+    lab.stop(4, Signal::TERM);
+    let path = lab.dir.join("4/nodes.conf");
+    let direct = format!("myself,slave {master}");
+    let chained = format!("myself,slave {leaving}");
+    let text = std::fs::read_to_string(&path).expect("the node's file");
+    std::fs::write(&path, text.replace(&direct, &chained)).expect("a writable file");
+    lab.start(4, &redis, "");
+    assert!(lab.call::<String>(4, "CLUSTER NODES").contains(&chained));
+
+    lab.ok("cluster remove-node @0 @3 --yes --wait 60");
+    assert!(lab.call::<String>(4, "CLUSTER NODES").contains(&direct));
+    wait_until(|| lab.call::<String>(4, "INFO replication").contains("master_link_status:up"));
+    assert_eq!(lab.call::<u64>(4, "DBSIZE"), lab.call::<u64>(1, "DBSIZE"));
+}
+
+#[test]
 fn slots_move_to_and_from_redis_and_valkey() {
     for program in
         ["RUSSET_TEST_VALKEY", "RUSSET_TEST_REDIS_8_10"].into_iter().filter_map(environment::reference_server)
