@@ -340,7 +340,7 @@ impl<S: Segment> Node<S> {
     fn child_depth(&self, hash: u64) -> u32 {
         let at = self.map_index(hash);
         // A child has an aligned run of 2^k slots, so flipping any of the k low bits of `at` stays within the child.
-        let run_bits = (0..self.bits).take_while(|&bit| self.map[at ^ (1 << bit)] == self.map[at]).count();
+        let run_bits = (0..self.bits).take_while(|&shift| self.map[at ^ (1 << shift)] == self.map[at]).count();
         self.depth + self.bits - run_bits as u32
     }
 

@@ -176,7 +176,7 @@ mod avx2 {
         // first 16 of 24 bytes, and its high half from the last 16.
         let lanes = load(&[
             0, 1, 1, 2, 3, 4, 4, 5, 6, 7, 7, 8, 9, 10, 10, 11, // the low half
-            4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11, 12, 13, 14, 14, 15,
+            4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11, 12, 13, 14, 14, 15, // the high half
         ]);
         // Pairs start alternately at bit 0 and at bit 4. Multiplying by 16 and by 1 makes them all start at bit 4.
         let factors = _mm256_set1_epi32(1 << 16 | 16);

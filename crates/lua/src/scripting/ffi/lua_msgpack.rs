@@ -187,7 +187,7 @@ unsafe fn read_table(
 }
 
 /// The number of slots to preallocate for an array of `count` elements, which start at `rest`. An array without a nil
-/// always grows to the next power of two. Any other array gets no slots.
+/// always grows to the next power of two. An array that may contain a nil gets no slots.
 fn array_capacity(count: usize, rest: &[u8]) -> usize {
     /// Longer input is not searched for a nil, because each of its arrays would repeat the search.
     const SEARCHED_BYTES_MAX: usize = 512;

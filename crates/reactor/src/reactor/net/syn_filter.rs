@@ -32,6 +32,7 @@ const IP_HEADER: u32 = -0x10_0000_i32 as u32;
 const TCP_FLAGS: u32 = 13;
 const SYN: u32 = 0x02;
 
+/// The filters of all client listeners.
 #[derive(Default)]
 pub(super) struct SynFilter {
     /// The listeners whose accept queue is not drained, by file descriptor.
@@ -63,9 +64,11 @@ impl SynFilter {
                 && !self.has_warned
             {
                 self.has_warned = true;
+                let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
+                let alternative = if is_denied { ", or grant the server CAP_NET_ADMIN" } else { "" };
                 log::warning(&format!(
-                    "Cannot reserve the listen queue for priority-subnets: {error}. Recent Linux kernels require \
-                     CAP_NET_ADMIN for that. Operators can connect through a unixsocket instead."
+                    "Cannot reserve the listen queue for priority-subnets: {error}. Connect through a \
+                     unixsocket{alternative}."
                 ));
             }
         }
