@@ -7,7 +7,7 @@ use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
 use crate::admin::{Result, bail};
 use crate::cli::endpoint::Endpoint;
-use crate::cli::output::Outcome;
+use crate::cli::output::{Outcome, note};
 use crate::cli::session::{Deadline, Session};
 
 /// The time allowed for one attempt. Nodes abort a manual failover after 5 s by default, and each attempt pauses the
@@ -45,6 +45,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         });
         best.ok_or_else(|| format!("{address} has no connected replica"))?
     };
+    if let Some(master) = survey.indirect_master(replica) {
+        bail!("{} follows another replica; send it CLUSTER REPLICATE {} first", replica.address, master.id());
+    }
     let Some(master) = survey.master_of(replica).filter(|master| !master.member.slots.is_empty()) else {
         bail!("the master of {} owns no slots", replica.address);
     };
@@ -110,6 +113,21 @@ pub(in crate::cli) async fn promote(
         Ok(syncing.or_else(|| survey.reachable().find_map(|node| survey.disagreement(node))))
     };
     let text = format!("{} is now the master.", replica.address);
-    session.survey_until(&replica.address, &obstacle).await.map_err(|error| error.with_hint(&text))?;
+    let survey = session.survey_until(&replica.address, &obstacle).await.map_err(|error| error.with_hint(&text))?;
+    attach_indirect_replicas(session, &survey, replica).await;
     Ok(())
+}
+
+/// Attaches to `master` those replicas of its shard that follow another replica, such as the demoted master.
+async fn attach_indirect_replicas(session: &Session<'_>, survey: &Survey, master: &Node) {
+    for node in survey.reachable() {
+        let is_indirect = survey.indirect_master(node).is_some_and(|found| found.id() == master.id());
+        if !is_indirect {
+            continue;
+        }
+        // A failure is only a warning, because the failover itself is complete.
+        if let Err(error) = session.client.call(&node.address, &["CLUSTER", "REPLICATE", master.id()]).await {
+            note(&format!("warning: a replica does not follow {}: {error}", master.address));
+        }
+    }
 }

@@ -25,8 +25,12 @@ pub(super) fn is_lost(survey: &Survey, node: &Node) -> bool {
     let is_gone = |node: &Node| {
         node.error.as_ref().is_some_and(|error| !matches!(error.kind, ErrorKind::Denied | ErrorKind::Reply))
     };
-    let master = survey.master_of(node).unwrap_or(node);
-    is_gone(master) && survey.replicas_of(master).all(is_gone)
+    let master = survey.shard_master(node).unwrap_or(node);
+    let is_in_shard = |other: &&Node| {
+        other.member.replicates(&master.member)
+            || survey.indirect_master(other).is_some_and(|found| found.id() == master.id())
+    };
+    is_gone(master) && survey.nodes.iter().filter(is_in_shard).all(is_gone)
 }
 
 /// Describes a node that `is_lost` reports as lost, but that some master still considers healthy. Such a node may be

@@ -13,7 +13,7 @@ use crate::admin::address::Address;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::endpoint::parse_node;
-use crate::cli::output::{Outcome, counted};
+use crate::cli::output::{Outcome, counted, note};
 use crate::cli::session::Session;
 
 /// How long a drained node keeps redirecting, so that active clients update their slot maps.
@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         match session.find(&initial, name).await? {
             Some(node) if !leaving.contains(&node.id()) => leaving.push(node.id()),
             Some(_) => {}
-            None => crate::cli::output::note(&format!("{name} is not a member of this cluster.")),
+            None => note(&format!("{name} is not a member of this cluster.")),
         }
     }
     if leaving.is_empty() {
@@ -76,6 +76,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let is_planned = |replica: &Node| orphans.iter().any(|(planned, _)| planned.id() == replica.id());
     let mut late_orphans = reassign_orphans(&survey, &leaving)?;
     late_orphans.retain(|(replica, _)| !is_planned(replica));
+    for (replica, master) in &late_orphans {
+        note(&format!("Additional step: {}", join::describe_replica(replica, master)));
+    }
     for (replica, master) in orphans.into_iter().chain(late_orphans) {
         session.options.deadline().call(session, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
     }
@@ -95,8 +98,8 @@ fn reassign_orphans<'a>(survey: &'a Survey, leaving: &[&str]) -> Result<Vec<(&'a
     let stays = |node: &Node| !leaving.contains(&node.id());
     let mut orphans = Vec::new();
     for followed in survey.nodes.iter().filter(|node| !stays(node)) {
-        // After a failover, Redis can keep following the demoted master. Such a replica stays in its shard.
-        let shard_master = survey.master_of(followed).filter(|master| stays(master));
+        // A replica that follows a leaving replica stays in its shard, so that it keeps its data.
+        let shard_master = survey.shard_master(followed).filter(|master| stays(master));
         for replica in survey.replicas_of(followed).filter(|replica| stays(replica)) {
             let master = match shard_master {
                 Some(master) => master,

@@ -320,8 +320,13 @@ fn old_shards(survey: Survey, is_target: &dyn Fn(&str) -> bool, findings: &mut F
     shards
 }
 
+/// The shard whose master `replica` follows, either directly or through another replica.
 fn shard_of(shards: &[Shard], replica: &Node) -> Option<usize> {
-    shards.iter().position(|shard| replica.member.master_id.as_deref() == Some(shard.master.id()))
+    let followed = replica.view.iter().find(|member| replica.member.replicates(member));
+    shards.iter().position(|shard| {
+        let master = &shard.master.member;
+        replica.member.replicates(master) || followed.is_some_and(|member| member.replicates(master))
+    })
 }
 
 /// Assigns targets to shards. A target that already belongs to a shard stays there. The others are spread over hosts

@@ -18,8 +18,6 @@ const CATCH_UP_MS: &str = "5000";
 /// The time limit for the rest of the failover. Without it, the old master would try to reach its successor forever,
 /// with writes paused.
 const FAILOVER_SECONDS: u32 = 15;
-/// The time that a cluster replica gets to follow its new master by itself.
-const FOLLOW_SECONDS: u32 = 2;
 
 /// Fails if the successor would lose data or refuse writes as a master.
 pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
@@ -136,21 +134,17 @@ pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: 
     Ok(())
 }
 
-/// Saves the final roles. Returns a warning for each old server that could not take or save its role.
+/// Saves the final roles. Returns a warning for each old server that could not save its role.
 pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<Vec<String>> {
     let master = shard.new_master();
     let mut warnings = Vec::new();
     persist(migration, master).await?;
     for replica in shard.new_replicas() {
-        attach_in_cluster(migration.session, master, replica).await?;
         catch_up(migration.session, master, replica).await?;
         set_candidacy(migration, replica, Candidacy::Allowed).await?;
         persist(migration, replica).await?;
     }
     for node in shard.old_servers() {
-        if let Err(error) = attach_in_cluster(migration.session, master, node).await {
-            warnings.push(format!("a replica is not reconfigured: {error}"));
-        }
         if shard.has_new_replica() {
             set_candidacy(migration, node, Candidacy::Excluded).await?;
         }
@@ -159,26 +153,6 @@ pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<V
         }
     }
     Ok(warnings)
-}
-
-/// In a cluster, ensures that `replica` follows the new master directly. Redis keeps following the old master if it
-/// learns of the demotion before the promotion.
-async fn attach_in_cluster(session: &Session<'_>, master: &Node, replica: &Node) -> Result<()> {
-    if master.is_standalone() {
-        return Ok(());
-    }
-    let deadline = Deadline::after(FOLLOW_SECONDS);
-    loop {
-        let current = Node::query(&session.client, &replica.address).await?;
-        if current.member.replicates(&master.member) {
-            return Ok(());
-        }
-        let is_overdue = deadline.pause("").await.is_err();
-        if is_overdue {
-            let command = ["CLUSTER", "REPLICATE", master.id()];
-            return session.options.deadline().call(session, &replica.address, &command).await;
-        }
-    }
 }
 
 /// The address under which the master lists the replica. FAILOVER accepts only that address, and connects to it.

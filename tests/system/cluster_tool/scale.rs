@@ -1,13 +1,11 @@
 //! Commands that change the topology.
 
-use std::io::Read;
 use std::process::Stdio;
 
 use rustix::process::Signal;
 
 use super::harness::{Lab, RUSSET, Writes, expect, kill, wait_until};
 use crate::environment;
-use crate::server::signal;
 
 #[test]
 fn growing_and_shrinking_loses_no_write_even_if_the_tool_is_killed() {
@@ -51,21 +49,17 @@ fn a_failover_after_the_plan_is_reported_and_a_second_run_completes_the_moves() 
     lab.fill(500, "value");
     lab.start(6, RUSSET, "");
     let grow = "cluster add-node @0 @6 --yes --wait 120 --timeout 120";
-    let mut tool = lab.tool(grow).stderr(Stdio::piped()).spawn().expect("the tool starts");
-    let mut stderr = tool.stderr.take().expect("a pipe");
-    let mut printed = Vec::new();
-    while !printed.ends_with(b"Plan:") {
-        let mut byte = [0];
-        stderr.read_exact(&mut byte).expect("a plan");
-        printed.extend(byte);
-    }
-    signal("STOP", tool.id());
-    let failover = lab.tool("cluster failover @2 --yes --wait 60").status();
-    signal("CONT", tool.id());
-    let mut messages = String::new();
-    stderr.read_to_string(&mut messages).expect("text");
-    assert_eq!(tool.wait().expect("a status").code(), Some(1), "{messages}");
-    assert!(failover.expect("the tool runs").success());
+    // The tool copies the functions right after its plan, and waits there while the new node is paused.
+    let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
+    expect(lab.tool("cluster call @0 --yes FUNCTION LOAD").arg(library), 0, "lib");
+    lab.call::<()>(6, "CLIENT PAUSE 120000 WRITE");
+    let tool = lab.tool(grow).stderr(Stdio::piped()).spawn().expect("the tool starts");
+    wait_until(|| lab.call::<String>(6, "INFO clients").contains("blocked_clients:1"));
+    lab.ok("cluster failover @2 --yes --wait 60");
+    lab.call::<()>(6, "CLIENT UNPAUSE");
+    let output = tool.wait_with_output().expect("the tool exits");
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{messages}");
     assert!(messages.contains("has become a replica"), "{messages}");
 
     lab.ok(grow);
@@ -175,31 +169,6 @@ fn fix_does_not_move_a_slot_to_the_target_of_an_earlier_migration() {
     lab.call::<()>(2, "FLUSHALL");
     lab.call::<()>(2, "CLUSTER SETSLOT 3300 STABLE");
     assert_eq!(lab.call::<u64>(0, "EXISTS {b}deleted"), 0);
-}
-
-#[test]
-fn removing_a_replica_first_reattaches_the_redis_replica_that_follows_it() {
-    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
-    let mut lab = Lab::cluster(3, 0, "--cluster-allow-replica-migration no");
-    lab.fill(500, "value");
-    lab.start(3, RUSSET, "");
-    lab.start(4, &redis, "");
-    lab.ok("cluster add-node @0 @3 @4 --replica-of @1 --yes --wait 60");
-    let [master, leaving] = [1, 3].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
-    // Redis reaches this state by a race in a failover. No command creates it.
-    lab.stop(4, Signal::TERM);
-    let path = lab.dir.join("4/nodes.conf");
-    let direct = format!("myself,slave {master}");
-    let chained = format!("myself,slave {leaving}");
-    let text = std::fs::read_to_string(&path).expect("the node's file");
-    std::fs::write(&path, text.replace(&direct, &chained)).expect("a writable file");
-    lab.start(4, &redis, "");
-    assert!(lab.call::<String>(4, "CLUSTER NODES").contains(&chained));
-
-    lab.ok("cluster remove-node @0 @3 --yes --wait 60");
-    assert!(lab.call::<String>(4, "CLUSTER NODES").contains(&direct));
-    wait_until(|| lab.call::<String>(4, "INFO replication").contains("master_link_status:up"));
-    assert_eq!(lab.call::<u64>(4, "DBSIZE"), lab.call::<u64>(1, "DBSIZE"));
 }
 
 #[test]

@@ -371,6 +371,11 @@ impl Checker<'_> {
             let message = format!("{address} knows node {} at {}, but other nodes do not", extra.id, extra.address);
             self.add(Warning, "disagreement", message, remedy);
         }
+        if let Some(master) = survey.indirect_master(node) {
+            let message = format!("{address} follows another replica, so it cannot replace {}", master.address);
+            let remedy = format!("If this persists, run `russet cli {address} CLUSTER REPLICATE {}`.", master.id());
+            self.add(Warning, "no-failover", message, &remedy);
+        }
         let suspects = |observer: &&Node| {
             observer.view.iter().any(|seen| seen.id == node.id() && (seen.has_flag("fail") || seen.has_flag("fail?")))
         };

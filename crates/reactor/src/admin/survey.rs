@@ -67,6 +67,22 @@ impl Survey {
         self.node(replica.member.master_id.as_ref()?).filter(|node| node.member.is_master())
     }
 
+    /// The master of the node's shard, which may be the node itself. Unlike `master_of`, this follows a chain of
+    /// replicas: Redis keeps following a demoted master if it learns of the demotion before the promotion.
+    pub fn shard_master<'a>(&'a self, node: &'a Node) -> Option<&'a Node> {
+        let chain = std::iter::successors(Some(node), |node| self.node(node.member.master_id.as_ref()?));
+        // During a failover, two nodes can name each other as their master.
+        chain.take(self.nodes.len()).find(|node| node.member.is_master())
+    }
+
+    /// The master of the node's shard, if the node follows another replica instead of that master.
+    pub fn indirect_master<'a>(&'a self, node: &'a Node) -> Option<&'a Node> {
+        if node.member.is_master() || self.master_of(node).is_some() {
+            return None;
+        }
+        self.shard_master(node)
+    }
+
     pub fn replicas_of<'a>(&'a self, master: &'a Node) -> impl Iterator<Item = &'a Node> {
         self.nodes.iter().filter(|node| node.member.master_id.as_deref() == Some(master.id()))
     }
