@@ -25,6 +25,7 @@ fn cluster_with_chain() -> Option<Lab> {
     let [master, replica] = [1, 3].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
     fs::write(&path, text.replace(line, &line.replace(&master, &replica))).expect("a writable file");
     lab.start(4, &redis, OPTIONS);
+    lab.ok("ping @4 --wait 60");
     await_sync_with(&lab, 3);
     Some(lab)
 }

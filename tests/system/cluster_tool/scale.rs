@@ -52,6 +52,7 @@ fn a_failover_after_the_plan_is_reported_and_a_second_run_completes_the_moves() 
     // The tool copies the functions right after its plan, and waits there while the new node is paused.
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     expect(lab.tool("cluster call @0 --yes FUNCTION LOAD").arg(library), 0, "lib");
+    lab.ok("ping @6 --wait 60");
     lab.call::<()>(6, "CLIENT PAUSE 120000 WRITE");
     let tool = lab.tool(grow).stderr(Stdio::piped()).spawn().expect("the tool starts");
     wait_until(|| lab.call::<String>(6, "INFO clients").contains("blocked_clients:1"));
