@@ -14,6 +14,9 @@ use crate::cli::session::{Deadline, Session};
 /// master's writes.
 const ATTEMPT_SECONDS: u32 = 7;
 const ATTEMPTS_MAX: u32 = 3;
+/// Redis refuses votes, or reuses old ones, for some time after an election.
+const REPEATED_FAILOVER_HINT: &str =
+    "If the cluster has Redis nodes, wait four times cluster-node-timeout between two failovers of a shard.";
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
@@ -96,7 +99,8 @@ pub(in crate::cli) async fn promote(
         if deadline.pause("not elected").await.is_err() {
             if attempts == ATTEMPTS_MAX {
                 bail!(
-                    "{} was not elected; it needs votes from a majority of the masters. See its log",
+                    "{} was not elected; it needs votes from a majority of the masters. See its log\n\
+                     {REPEATED_FAILOVER_HINT}",
                     replica.address
                 );
             }
@@ -105,7 +109,12 @@ pub(in crate::cli) async fn promote(
             deadline = Deadline::after(ATTEMPT_SECONDS);
         }
     }
+    let is_reverted =
+        |survey: &Survey| survey.reachable().any(|node| node.id() == replica.id() && !node.member.is_master());
     let obstacle = |survey: &Survey| {
+        if is_reverted(survey) {
+            return Ok(None);
+        }
         let syncing = survey
             .reachable()
             .find(|node| node.id() == master.id() && (!node.is_link_up() || survey.is_outside_in_sync_set(node)));
@@ -114,6 +123,9 @@ pub(in crate::cli) async fn promote(
     };
     let text = format!("{} is now the master.", replica.address);
     let survey = session.survey_until(&replica.address, &obstacle).await.map_err(|error| error.with_hint(&text))?;
+    if is_reverted(&survey) {
+        bail!("{} was promoted, but is a replica again; see its log\n{REPEATED_FAILOVER_HINT}", replica.address);
+    }
     attach_indirect_replicas(session, &survey, replica).await;
     Ok(())
 }
