@@ -238,8 +238,9 @@ pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &M
 /// Fails if a failover has replaced the source or the target, because no retry can succeed then.
 async fn require_masters(session: &Session<'_>, step: &Move<'_>) -> Result<()> {
     for node in [step.source, step.target] {
-        let view = View::fetch(&session.client, &node.address).await?;
-        let Some(member) = view.members.iter().find(|member| member.id == node.id()) else { continue };
+        // A node that is busy may still be a master. If the error lasts, the retry reports it.
+        let Ok(view) = View::fetch(&session.client, &node.address).await else { continue };
+        let member = view.myself;
         // A source that has lost its last slot may follow the target. The retry then finds the move complete.
         let follows_target = member.replicates(&step.target.member);
         if !member.is_master() && !follows_target {
