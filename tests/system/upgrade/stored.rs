@@ -203,6 +203,73 @@ fn record_cluster(recorder: &mut Recorder) {
 }
 
 #[test]
+fn an_unsettled_graceful_failover_is_decided_after_a_restart() {
+    for mut lab in fixture::copies("failover", record_failover) {
+        // A rival that runs alone cannot settle the dispute, so it must write the same variable again.
+        for (node, variable) in [(0, "failoverTo"), (3, "failoverFrom")] {
+            let file = format!("{node}/nodes.conf");
+            let recorded = read(&lab, &file);
+            let dispute = &recorded[recorded.find(variable).expect(variable)..];
+            start(&mut lab, node, RUSSET);
+            fs::remove_file(lab.dir.join(&file)).expect("nodes.conf");
+            lab.call::<()>(node, "CLUSTER SAVECONFIG");
+            assert!(read(&lab, &file).contains(dispute.trim_end()), "node {node} has lost {dispute}");
+            lab.stop(node, Signal::KILL);
+        }
+
+        fixture::start_and_verify(&mut lab);
+        wait_until("one rival replicates the other", || {
+            let is_synced = |node| lab.call::<String>(node, "INFO replication").contains("master_link_status:up");
+            is_synced(0) != is_synced(3)
+        });
+        wait_until("the dispute is settled", || {
+            !read(&lab, "0/nodes.conf").contains("failoverTo") && !read(&lab, "3/nodes.conf").contains("failoverFrom")
+        });
+        fixture::verify(&lab);
+    }
+}
+
+/// Node 3 has won a graceful failover, but neither its master, node 0, nor the other voters have heard its claim.
+fn record_failover(recorder: &mut Recorder) {
+    const VOTERS: [u16; 2] = [1, 2];
+    for node in 0..4 {
+        create(&mut recorder.lab, node, &recorder.program, "cluster-enabled yes; appendonly yes; appendfsync always");
+    }
+    run_tool(recorder, "cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
+    run_tool(recorder, "cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+    recorder.run(0, "SET b committed; WAITAOF 1 1 0");
+    for node in [0, 3] {
+        recorder.run(node, &format!("? CLUSTER MYID\n? READONLY; GET b\n{DIGEST}"));
+    }
+
+    let lab = &mut recorder.lab;
+    for voter in VOTERS {
+        lab.signal(voter, Signal::STOP);
+    }
+    lab.call::<()>(3, "CLUSTER FAILOVER");
+    wait_until("the master stores the dispute", || read(lab, "0/nodes.conf").contains("failoverTo"));
+    lab.signal(0, Signal::STOP);
+    freeze_after_sending(lab, 3, "auth-req");
+    for voter in VOTERS {
+        lab.signal(voter, Signal::CONT);
+        freeze_after_sending(lab, voter, "auth-ack");
+    }
+    lab.signal(3, Signal::CONT);
+    wait_until("the winner stores the dispute", || read(lab, "3/nodes.conf").contains("failoverFrom"));
+    for node in (0..4).rev() {
+        lab.stop(node, Signal::KILL);
+    }
+}
+
+/// Suspends a node once it has sent a bus message of this type.
+fn freeze_after_sending(lab: &Lab, node: u16, message: &str) {
+    wait_for_reply(lab, node, "CLUSTER INFO", &format!("cluster_stats_messages_{message}_sent"));
+    // The message may still be waiting for a write of nodes.conf.
+    query(lab, node, "CLUSTER SAVECONFIG; PING").expect("a saved configuration");
+    lab.signal(node, Signal::STOP);
+}
+
+#[test]
 fn a_finished_slot_import_is_kept_and_an_interrupted_one_is_discarded() {
     fixture::copies("slot-import", record_slot_import).for_each(|mut lab| fixture::start_and_verify(&mut lab));
 }
