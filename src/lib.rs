@@ -13,9 +13,9 @@ mod released;
 pub use released::{
     base, config, dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage,
 };
+use russet_admin::admin;
 pub use russet_core::{resp, spec, types};
 pub use russet_node::{commands, node};
 pub use russet_protocols::{cluster, sentinel};
-use russet_reactor::admin;
 pub use russet_search::search;
 pub use russet_server::{acl, pubsub, tracking};

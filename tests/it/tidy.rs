@@ -14,7 +14,7 @@ const LAYERS: &[&[&[&str]]] = &[
     &[&["keyspace"], &["persistence"]],
     &[&["acl", "pubsub", "tracking"], &["server"], &["dispatch"], &["service"]],
     &[&["commands"], &["node"]],
-    &[&["admin"], &["http"], &["reactor"]],
+    &[&["admin"], &["http"]],
 ];
 /// The layers within `service`, lowest first.
 const SERVICE_LAYERS: &[&[&str]] = &[
@@ -36,7 +36,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["shutdown"],
 ];
 /// The modules that are alone in their crate.
-const SOLE_MODULES: &[&str] = &["search", "scripting", "cli"];
+const SOLE_MODULES: &[&str] = &["search", "scripting", "reactor", "cli"];
 
 fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository") {

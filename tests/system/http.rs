@@ -1,4 +1,4 @@
-//! Runs the suites in crates/reactor/console/test against real nodes. They use Node.js, which drives the browser.
+//! Runs the suites in crates/admin/console/test against real nodes. They use Node.js, which drives the browser.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ fn run_suite(name: &str) {
     let output = Command::new("node")
         .args([
             "--test-reporter=spec",
-            &format!("{}/crates/reactor/console/test/{name}.test.js", env!("CARGO_MANIFEST_DIR")),
+            &format!("{}/crates/admin/console/test/{name}.test.js", env!("CARGO_MANIFEST_DIR")),
         ])
         .env("RUSSET", env!("CARGO_BIN_EXE_russet"))
         .output()

@@ -1,5 +1,4 @@
-//! The I/O of a server: the event loop with its sockets, TLS, files, threads and signals (`reactor`), the metrics
-//! endpoint and web console (`http`), and the asynchronous administration client (`admin`).
+//! The I/O of a server: the event loop with its sockets, TLS, files, threads and signals.
 //!
 //! It implements no commands or replication protocols, and does not parse the command line. The `russet` program calls
 //! it.
@@ -8,12 +7,11 @@
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
-pub mod admin;
-mod http;
 pub mod internal;
 pub mod reactor;
 
-use russet_core::{base, config, resp, spec, storage};
+use russet_admin::http;
+use russet_core::{base, config, resp, storage};
 use russet_data::keyspace;
 use russet_node::{commands, node};
 use russet_protocols::{cluster, replication};

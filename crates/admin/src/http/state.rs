@@ -20,9 +20,9 @@ const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 
 pub struct Tls {
     /// The TLS configuration for HTTPS.
-    pub(crate) server: Option<Arc<ServerConfig>>,
+    pub server: Option<Arc<ServerConfig>>,
     /// The TLS configuration for connections to other nodes.
-    pub(crate) client: Option<Arc<ClientConfig>>,
+    pub client: Option<Arc<ClientConfig>>,
 }
 
 pub(super) struct State {

@@ -383,7 +383,7 @@ test("a local cluster prints the URL of a console that has every file", async (c
   const local = async (...words) => (await run(RUSSET, ["cluster", "local", ...words, ...common])).stdout;
   context.after(() => local("destroy", "--yes"));
   const url = /^Console: +(\S+)$/m.exec(await local("start"))?.[1];
-  const files = readdirSync(join(ROOT, "crates/reactor/console/app"), { recursive: true, encoding: "utf8" });
+  const files = readdirSync(join(ROOT, "crates/admin/console/app"), { recursive: true, encoding: "utf8" });
   for (const file of files.filter((name) => name.includes("."))) await expect(send(url + file), 200);
   await local("stop");
   assert.doesNotMatch(await local("start", "--http-port", "0"), /http:/);

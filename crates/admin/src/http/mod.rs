@@ -25,7 +25,7 @@ use crate::base::time::MonoTime;
 use crate::server::Server;
 use connections::Listeners;
 use state::State;
-pub(crate) use state::Tls;
+pub use state::Tls;
 
 const PUBLISH_INTERVAL_US: u64 = 100_000;
 const PENDING_CLIENTS_MAX: usize = 32;
@@ -42,12 +42,12 @@ pub struct Endpoint {
 
 /// A connection from the console to its own node, which the event loop accepts like any client.
 pub struct PendingClient {
-    pub(crate) stream: UnixStream,
+    pub stream: UnixStream,
     /// The browser's address.
-    pub(crate) addr: SocketAddr,
-    pub(crate) laddr: SocketAddr,
+    pub addr: SocketAddr,
+    pub laddr: SocketAddr,
     /// Reports to the console whether the client was admitted. A refusal carries the error line.
-    pub(crate) admission: oneshot::Sender<Result<(), String>>,
+    pub admission: oneshot::Sender<Result<(), String>>,
 }
 
 struct Shared {
@@ -64,7 +64,9 @@ struct Shared {
 
 impl Endpoint {
     /// Creates the endpoint, and the function that its thread must run. `wake` wakes the event loop.
-    pub fn new(wake: Wake) -> io::Result<(Endpoint, impl FnOnce() + Send + 'static)> {
+    ///
+    /// The function is boxed, because the caller's crate would otherwise compile the whole HTTP server.
+    pub fn new(wake: Wake) -> io::Result<(Endpoint, Box<dyn FnOnce() + Send>)> {
         let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
         let (sender, pending_clients) = mpsc::channel(PENDING_CLIENTS_MAX);
         let shared = Arc::new(Shared {
@@ -80,7 +82,7 @@ impl Endpoint {
         let serve = restart_after_panics(shared.clone(), connections::accept_forever);
         let endpoint =
             Endpoint { shared, runtime: runtime.handle().clone(), pending_clients, next_publish: MonoTime(0) };
-        Ok((endpoint, move || runtime.block_on(serve)))
+        Ok((endpoint, Box::new(move || runtime.block_on(serve))))
     }
 
     /// Closes the previous listeners and their connections. The ports are free when this returns.
