@@ -4,6 +4,7 @@ mod cluster;
 mod cluster_tool;
 mod deploy;
 mod dev_scripts;
+mod features;
 mod foreign_files;
 mod http;
 mod image;

@@ -1,5 +1,6 @@
 //! Encrypted connections: real handshakes with the program, by clients of rustls.
 
+mod algorithms;
 mod chains;
 mod legacy;
 mod sessions;

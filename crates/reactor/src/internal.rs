@@ -1,4 +1,5 @@
 //! Items that the `russet` program needs, and that are not part of the library.
 
+pub use crate::reactor::crypto::digest;
 pub use crate::reactor::templates::enable_template_freeing;
 pub use crate::reactor::tls::public_server_client;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use ring::digest::{Context, SHA256};
+use russet_reactor::internal::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};

@@ -135,12 +135,12 @@ fn legacy_client_certificates_pass_every_check_of_the_others() {
 #[test]
 fn an_unsupported_curve_is_named() {
     let authority = Authority::new();
-    let [certificate, key, ca] = ["p521.crt", "p521.key", "ca.crt"].map(|file| authority.path(file));
+    let [certificate, key, ca] = ["secp256k1.crt", "secp256k1.key", "ca.crt"].map(|file| authority.path(file));
     let created = std::process::Command::new("openssl")
-        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp521r1 -nodes -subj /CN=server".split(' '))
+        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp256k1 -nodes -subj /CN=server".split(' '))
         .args(["-out", &certificate, "-keyout", &key])
         .output();
     assert!(created.expect("openssl runs; install it with: apt install openssl").status.success());
     let log = refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);
-    assert!(log.contains("the curve P-521 (secp521r1) is not supported"), "{log}");
+    assert!(log.contains("the curve secp256k1 is not supported"), "{log}");
 }

@@ -19,8 +19,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use ring::{aead, hmac};
-
+use super::crypto::{aead, hmac};
 use crate::cluster::wire::{self, HEADER_BYTES, Kind};
 use crate::config::Config;
 

@@ -13,8 +13,6 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use ring::rand::{SecureRandom, SystemRandom};
-
 use crate::base::disk::{Disk, reason};
 use crate::base::host::{Host, ProcessFacts, ProgramEnd};
 use crate::base::job::{Breathe, CpuClock, Job, Sleep, Wake};
@@ -259,7 +257,7 @@ impl Host for RealHost {
     }
 
     fn fill_secret(&mut self, into: &mut [u8]) -> io::Result<()> {
-        SystemRandom::new().fill(into).map_err(|_| io::Error::other("the system's random generator failed"))
+        getrandom::getrandom(into).map_err(|_| io::Error::other("the system's random generator failed"))
     }
 
     fn apply(&mut self, directives: &[&str], config: &dyn Any) -> Result<(), String> {

@@ -6,6 +6,7 @@ mod affinity;
 mod bus_auth;
 mod cgroup;
 mod crash;
+pub(crate) mod crypto;
 mod descriptors;
 pub mod disk;
 mod file_calls;

@@ -102,7 +102,7 @@ fn the_tools_refuse_the_chain_of_which_the_server_warns_at_start_up() {
     }
 }
 
-/// Russet cannot verify a signature by a P-521 key, but need not for an intermediate that is itself trusted.
+/// Russet cannot verify a signature by a secp256k1 key, but need not for an intermediate that is itself trusted.
 #[test]
 fn a_root_with_an_unsupported_key_still_restricts_its_trusted_intermediate() {
     let mut subject = Subject::start(RUSSET, Link::ClientPort);
@@ -116,7 +116,7 @@ fn a_root_with_an_unsupported_key_still_restricts_its_trusted_intermediate() {
         fs::read_to_string(dir.join(format!("{name}.crt"))).unwrap()
     };
     for (purpose, is_admitted) in [("clientAuth", true), ("serverAuth", false)] {
-        let root = issue("root", "P-521", &format!("-addext extendedKeyUsage={purpose}"));
+        let root = issue("root", "secp256k1", &format!("-addext extendedKeyUsage={purpose}"));
         let issuer = issue("issuer", "P-256", "-CA root.crt -CAkey root.key");
         issue("leaf", "P-256", "-CA issuer.crt -CAkey issuer.key");
         subject.trust(&(root + &issuer));

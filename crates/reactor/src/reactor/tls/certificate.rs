@@ -3,7 +3,7 @@
 
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
-use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1, SECP_384_R_1};
+use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1, SECP_384_R_1, SECP_521_R_1};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::{Decode, Encode, Sequence, Tag, Tagged};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
@@ -12,14 +12,15 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::name::Name;
 
+use crate::reactor::crypto;
+
 /// The ASN.1 string types whose encoded bytes are the text itself.
 const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 
-/// The names of the curves and keys that `ring` lacks, by their object identifiers.
-const UNSUPPORTED_CURVES: [(&str, &str); 8] = [
+/// The names of the curves and keys that no build supports, by their object identifiers.
+const UNSUPPORTED_CURVES: [(&str, &str); 7] = [
     ("1.2.840.10045.3.1.1", "P-192 (prime192v1)"),
     ("1.3.132.0.33", "P-224 (secp224r1)"),
-    ("1.3.132.0.35", "P-521 (secp521r1)"),
     ("1.3.132.0.10", "secp256k1"),
     ("1.3.36.3.3.2.8.1.1.7", "brainpoolP256r1"),
     ("1.3.36.3.3.2.8.1.1.11", "brainpoolP384r1"),
@@ -33,8 +34,11 @@ pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
     let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
     // An ECDSA key names its curve in the parameters. For EdDSA, the algorithm itself is the curve.
     let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
+    if id == SECP_521_R_1 && !crypto::SUPPORTS_P521 {
+        return Some("the curve P-521 (secp521r1) is not supported; build Russet with --features aws-lc-rs".to_owned());
+    }
     let number = id.to_string();
-    let is_unsupported_ec = is_ec && id != SECP_256_R_1 && id != SECP_384_R_1;
+    let is_unsupported_ec = is_ec && ![SECP_256_R_1, SECP_384_R_1, SECP_521_R_1].contains(&id);
     let name = match UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number) {
         Some((_, name)) => *name,
         None if is_unsupported_ec => &number,

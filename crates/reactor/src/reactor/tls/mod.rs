@@ -27,7 +27,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::NoServerSessionStorage;
@@ -38,6 +38,7 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::base::text::without_mark;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
+use crate::reactor::crypto;
 use crate::server::certificates::{Certificate, Certificates};
 
 use ciphers::{parse_protocols, tls12_suites, tls13_suites};
@@ -70,7 +71,7 @@ impl<'a> TlsSettings<'a> {
     /// A description of the problem, for the log.
     pub fn read(config: &'a Config) -> Result<TlsSettings<'a>, String> {
         let versions = parse_protocols(&config.tls_protocols.display())?;
-        let mut provider = ring::default_provider();
+        let mut provider = crypto::default_provider();
         provider.cipher_suites = tls13_suites(&config.tls_ciphersuites.display())?;
         provider.cipher_suites.extend(tls12_suites(&config.tls_ciphers.display())?);
         let trusted = Arc::new(Trusted::read(config)?);

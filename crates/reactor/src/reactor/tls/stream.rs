@@ -8,6 +8,8 @@ use mio::net::TcpStream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection};
 
+use crate::reactor::crypto;
+
 /// The maximum number of encrypted bytes that wait to be sent. The rest of the output stays in the client's buffer,
 /// where it counts toward the output limits.
 const UNSENT_MAX: usize = 64 * 1024;
@@ -223,10 +225,11 @@ impl TlsStream {
 fn to_io_error(error: Error) -> io::Error {
     match error {
         // A client withholds a certificate whose key none of the offered signature schemes fits.
-        Error::NoCertificatesPresented => io::Error::new(
-            ErrorKind::InvalidData,
-            format!("{error}, or only one with an unsupported curve such as P-521 (secp521r1), secp256k1 or Ed448"),
-        ),
+        Error::NoCertificatesPresented => {
+            let p521 = if crypto::SUPPORTS_P521 { "" } else { "P-521 (secp521r1), " };
+            let message = format!("{error}, or only one with an unsupported curve such as {p521}secp256k1 or Ed448");
+            io::Error::new(ErrorKind::InvalidData, message)
+        }
         _ => io::Error::new(ErrorKind::InvalidData, error),
     }
 }

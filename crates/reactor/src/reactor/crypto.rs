@@ -1,0 +1,16 @@
+//! Selects the cryptographic library: aws-lc-rs with the Cargo feature of that name, and otherwise ring.
+//!
+//! The two have the same interface, so no other module names either. docs/design/packages.md explains why both remain.
+
+#[cfg(feature = "aws-lc-rs")]
+pub use aws_lc_rs::{aead, digest, hmac};
+#[cfg(feature = "aws-lc-rs")]
+pub(crate) use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+
+#[cfg(not(feature = "aws-lc-rs"))]
+pub use ring::{aead, digest, hmac};
+#[cfg(not(feature = "aws-lc-rs"))]
+pub(crate) use rustls::crypto::ring::{cipher_suite, default_provider};
+
+/// Whether the library can sign and verify with keys on the curve P-521.
+pub(crate) const SUPPORTS_P521: bool = cfg!(feature = "aws-lc-rs");
