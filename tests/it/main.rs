@@ -21,6 +21,7 @@ mod hits;
 mod idle_timeout;
 #[path = "../support/info.rs"]
 mod info;
+mod invariants;
 mod keyspace;
 mod large_replies;
 mod large_values;

@@ -15,6 +15,7 @@ use russet::base::time::{MonoTime, Now};
 use russet::config::{Config, Directive, Origin};
 use russet::node::Node;
 use russet::server::Identity;
+use russet_server::prelude::*;
 
 #[path = "file_trace.rs"]
 #[allow(dead_code)] // Only the simulator reads the trace.
@@ -209,5 +210,7 @@ pub fn of_config(disk: MemoryDisk, config: Config, seed: u64, mono_us: u64) -> (
     *host.clock_us.borrow_mut() = mono_us;
     let identity = Identity { run_id: format!("{seed:040x}"), started: MonoTime(mono_us), ..Identity::default() };
     let now = Now { mono: MonoTime(mono_us), unix_us: EPOCH_US + mono_us as i64 - 1_000_000 };
-    (Node::new(config, seed, now, identity, Box::new(host.clone())), host)
+    let mut node = Node::new(config, seed, now, identity, Box::new(host.clone()));
+    node.server.ext_mut().checks_invariants = true;
+    (node, host)
 }

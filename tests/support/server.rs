@@ -82,6 +82,7 @@ pub struct ServerProcess {
 impl ServerProcess {
     /// Does not wait for the server to listen.
     pub fn spawn(mut command: Command) -> ServerProcess {
+        command.env("RUSSET_CHECK_INVARIANTS", "1");
         let child = launch(command.stderr(Stdio::null()));
         ServerProcess { command, child }
     }

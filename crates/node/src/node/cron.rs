@@ -243,7 +243,7 @@ impl Node {
             russet_server::internal::log_progress(&self.server, last);
         }
         let server = &mut self.server;
-        if cfg!(debug_assertions) {
+        if cfg!(debug_assertions) || server.ext().checks_invariants {
             server.check_invariants();
         }
         if server.debug.pause_cron {

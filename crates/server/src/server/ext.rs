@@ -49,6 +49,8 @@ pub struct ServerExt {
     /// The Unix time in seconds at which `Stats::peak_memory` last rose.
     pub(crate) peak_memory_time: i64,
     pub(crate) process_sample: Option<ProcessSample>,
+    /// Whether cron calls `Server::check_invariants` even in a build without debug assertions.
+    pub checks_invariants: bool,
 }
 
 /// The counters that `Stats` lacks.

@@ -423,7 +423,7 @@ impl Server {
             || self.slot_moves.is_handing_over()
     }
 
-    /// Compares cached and redundant state with its recomputation. Development builds call it from cron.
+    /// Compares cached and redundant state with its recomputation. Cron calls it in development builds and in tests.
     pub fn check_invariants(&self) {
         assert_eq!(self.limits_writes, self.must_limit_writes(), "limits_writes is current");
         self.clients.check_invariants();
