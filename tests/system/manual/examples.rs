@@ -19,8 +19,8 @@ use super::{ROOT, RUSSET};
 use crate::environment;
 use crate::server::free_ports;
 
-/// Commands that are not run: they need Kubernetes, would install Russet, or would run this test again.
-const EXCLUDED: [&str; 4] = ["kubectl ", "helm ", "cargo install ", "scripts/test"];
+/// Commands that are not run: they need Kubernetes, or would run this test again.
+const EXCLUDED: [&str; 3] = ["kubectl ", "helm ", "scripts/test"];
 /// The beginnings of the blocks that `tests/interop/clients/recipes.rs` runs.
 const RECIPES: [&str; 3] = ["python\nimport time\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
 const PORTS: [u16; 18] =
