@@ -23,7 +23,7 @@ is_built() {
 
 # Builds an optimized server. A later `cargo build --release` replaces it with a fully optimized one.
 build_russet() {
-  echo "Building Russet. The first build takes 10 to 15 minutes on two cores; scripts/test reuses a part of it." >&2
+  echo "Building Russet. The first build takes 5 to 10 minutes on two cores; scripts/test reuses it." >&2
   local started=$target_dir/quick-build-started
   mkdir -p "$target_dir/release"
   touch "$started"

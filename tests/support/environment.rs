@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::str::FromStr;
 use std::sync::Mutex;
 
-/// The part of the tests that `scripts/test` is running.
+/// The part of each test that `scripts/test` is running. Its extended tier runs some tests once with each value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
     Basic,

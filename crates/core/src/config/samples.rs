@@ -120,7 +120,7 @@ mod tests {
                     .ok();
             }
             let committed = std::fs::read_to_string(&path).unwrap_or_default();
-            assert!(committed == text, "config/{name} is stale: run the tests with RUSSET_REWRITE=1");
+            assert!(committed == text, "config/{name} is stale: run this test with RUSSET_REWRITE=1");
         }
     }
 }
