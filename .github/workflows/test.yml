@@ -27,6 +27,10 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: scripts/test
+      # The extended tier runs these tests with debug assertions, but only on x86-64.
+      - run: cargo test --no-fail-fast --workspace --exclude russet-node --lib --test it --test sim --test system_basic
+        env:
+          RUSSET_TEST_TIER: basic
 
   extended:
     runs-on: ubuntu-24.04

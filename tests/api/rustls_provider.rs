@@ -1,4 +1,4 @@
-//! A program that uses the library, and rustls with ring. `scripts/check-install` builds and runs it.
+//! A program that uses the library, and rustls with ring. `scripts/test` runs it with the library's default features.
 
 use russet::config::Config;
 use russet::reactor::TlsSettings;

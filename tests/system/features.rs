@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// rustls chooses a provider by itself only if it has exactly one. `scripts/check-install` runs such a program.
+/// rustls chooses a provider by itself only if it has exactly one. `tests/api/rustls_provider.rs` relies on that.
 #[test]
 fn the_library_enables_only_ring_in_rustls() {
     assert_eq!(providers("--package russet"), ["ring"]);

@@ -134,13 +134,25 @@ fn legacy_client_certificates_pass_every_check_of_the_others() {
 
 #[test]
 fn an_unsupported_curve_is_named() {
+    let log = refusal_of_curve("secp256k1");
+    assert!(log.contains("the curve secp256k1 is not supported"), "{log}");
+}
+
+#[cfg(not(feature = "aws-lc-rs"))]
+#[test]
+fn a_build_with_ring_names_the_feature_that_p521_needs() {
+    let log = refusal_of_curve("secp521r1");
+    assert!(log.contains("P-521 (secp521r1) is not supported; build Russet with --features aws-lc-rs"), "{log}");
+}
+
+/// The log of a server whose own key is on this curve.
+fn refusal_of_curve(curve: &str) -> String {
     let authority = Authority::new();
-    let [certificate, key, ca] = ["secp256k1.crt", "secp256k1.key", "ca.crt"].map(|file| authority.path(file));
+    let [certificate, key, ca] = ["curve.crt", "curve.key", "ca.crt"].map(|file| authority.path(file));
     let created = std::process::Command::new("openssl")
-        .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp256k1 -nodes -subj /CN=server".split(' '))
+        .args(format!("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes -subj /CN=server").split(' '))
         .args(["-out", &certificate, "-keyout", &key])
         .output();
     assert!(created.expect("openssl runs; install it with: apt install openssl").status.success());
-    let log = refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);
-    assert!(log.contains("the curve secp256k1 is not supported"), "{log}");
+    refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca])
 }

@@ -21,8 +21,9 @@ use crate::base::account::Charge;
 /// The maximum length of a string that is compressed. Decompressing that much takes about as long as a time slice of
 /// background work.
 pub const PLAIN_BYTES_MAX: usize = 256 * 1024;
-/// `.cargo/config.toml` omits the strategies that zstd needs above level 4.
 const LEVEL: i32 = 3;
+// A large dictionary uses the next level, and `.cargo/config.toml` omits the strategies that zstd needs above level 4.
+const _: () = assert!(LEVEL < 4);
 const HEADER_BYTES: usize = 11;
 const _: () = assert!(PLAIN_BYTES_MAX < 1 << 24);
 

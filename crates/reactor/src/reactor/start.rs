@@ -238,9 +238,9 @@ fn start(
     node.reseed((seed >> 64) as u64);
     node.server.ext_mut().command_line_directives = directive_names(&line.options);
     node.server.ext_mut().included_directives = overridden.join(",");
-    if std::env::var_os("RUSSET_CHECK_INVARIANTS").is_some_and(|value| value == "1") {
+    node.server.ext_mut().checks_invariants = std::env::var("RUSSET_CHECK_INVARIANTS").is_ok_and(|value| value == "1");
+    if node.server.ext().checks_invariants {
         log::notice("RUSSET_CHECK_INVARIANTS is set: the server checks its state, and aborts if it is inconsistent");
-        node.server.ext_mut().checks_invariants = true;
     }
     set_up_commands(&mut node, role, &sentinel, &rename_commands)?;
     load_users(&mut node, &users)?;
