@@ -1,55 +1,82 @@
-//! Keys as OpenSSL writes them, on the client port and on a replication link.
+//! Kinds of keys, on the client port and on a replication link. OpenSSL makes them, and redis-cli is the client.
 
+use std::fs;
 use std::process::Command;
+
+use rcgen::KeyPair;
 
 use super::Authority;
 use crate::server::Server;
 use crate::six::RUSSET;
 use crate::wait::wait_until;
 
+const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+
 #[test]
 fn the_keys_that_ring_supports_authenticate_clients_and_replicas() {
-    for key in ["rsa:2048", "ed25519", "ec -pkeyopt ec_paramgen_curve:P-256", "ec -pkeyopt ec_paramgen_curve:P-384"] {
-        check_links(key);
+    for key in ["rsa:2048", "ed25519", P256, "ec -pkeyopt ec_paramgen_curve:P-384"] {
+        check_links(&issue(key, key));
     }
 }
 
 #[cfg(feature = "aws-lc-rs")]
 #[test]
 fn p521_keys_and_sha512_signatures_authenticate_clients_and_replicas() {
-    for key in ["ec -pkeyopt ec_paramgen_curve:P-521", "ec -pkeyopt ec_paramgen_curve:P-256 -sha512"] {
-        check_links(key);
+    for key in ["ec -pkeyopt ec_paramgen_curve:P-521", &format!("{P256} -sha512")] {
+        check_links(&issue(key, key));
     }
 }
 
-/// Gives a CA, a master, its replica and redis-cli this kind of key, which is written as for `openssl req -newkey`.
-fn check_links(key: &str) {
+#[test]
+fn a_ca_and_a_client_may_have_rsa_keys_of_2047_bits() {
+    check_links(&issue(P256, "rsa:2047"));
+}
+
+#[test]
+fn an_ed25519_key_in_the_encoding_of_ring_0_16_loads() {
+    let authority = issue("ed25519", P256);
+    let path = authority.path("server.key");
+    let text = fs::read_to_string(&path).expect("a key file");
+    let key = KeyPair::from_pem(&text).expect("a key");
+    let version_1 = pem::parse(&text).expect("PEM");
+    // Version 2 of PKCS #8 appends the public key. That library gave it an explicit tag instead of an implicit one.
+    let version_2 =
+        [b"\x30\x53\x02\x01\x01", &version_1.contents()[5..], b"\xa1\x23\x03\x21\x00", key.public_key_raw()].concat();
+    fs::write(&path, pem::encode(&pem::Pem::new("PRIVATE KEY", version_2))).expect("a key file");
+    check_links(&authority);
+}
+
+/// Writes the certificates of a server, and of its CA and a client. The keys are given as for `openssl req -newkey`.
+fn issue(server_key: &str, other_keys: &str) -> Authority {
+    const LEAF: &str = "-CA root.crt -CAkey root.key -addext basicConstraints=CA:FALSE";
+    println!("the server has {server_key}; the others have {other_keys}");
     let authority = Authority::new();
-    let issue = |name: &str, options: &str| {
+    for (name, key, options) in [("root", other_keys, ""), ("server", server_key, LEAF), ("client", other_keys, LEAF)] {
         let line =
             format!("req -x509 -newkey {key} -nodes -subj /CN={name} -out {name}.crt -keyout {name}.key {options}");
         let output = Command::new("openssl").current_dir(&authority.dir).args(line.split_whitespace()).output();
         assert!(output.expect("openssl runs; install it with: apt install openssl").status.success(), "{line}");
-    };
-    issue("root", "");
-    issue("leaf", "-CA root.crt -CAkey root.key -addext basicConstraints=CA:FALSE");
-    let [certificate, private_key, ca] = ["leaf.crt", "leaf.key", "root.crt"].map(|file| authority.path(file));
+    }
+    authority
+}
 
+/// Writes a key to a master, and reads it from a replica, under each version of TLS.
+fn check_links(authority: &Authority) {
     let ask = |server: &Server, request: &str| {
         let mut client = Command::new("redis-cli");
-        client.args(["-h", "127.0.0.1", "-p", &server.port().to_string()]);
-        client.args(["--tls", "--cert", &certificate, "--key", &private_key, "--cacert", &ca]);
+        client.current_dir(&authority.dir).args(["-h", "127.0.0.1", "-p", &server.port().to_string()]);
+        client.args("--tls --cert client.crt --key client.key --cacert root.crt".split(' '));
         let output = client.args(request.split(' ')).output().expect("redis-cli runs: apt install redis-tools");
-        assert!(output.status.success(), "{key}: {output:?}");
+        assert!(output.status.success(), "{output:?}");
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     };
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let options = [
             ["--port", "0"],
             ["--tls-port", "{port}"],
-            ["--tls-cert-file", &certificate],
-            ["--tls-key-file", &private_key],
-            ["--tls-ca-cert-file", &ca],
+            ["--tls-cert-file", &authority.path("server.crt")],
+            ["--tls-key-file", &authority.path("server.key")],
+            ["--tls-ca-cert-file", &authority.path("root.crt")],
             ["--tls-protocols", protocol],
             ["--tls-replication", "yes"],
             ["--repl-diskless-sync-delay", "0"],
@@ -58,6 +85,6 @@ fn check_links(key: &str) {
         let replica = Server::start(RUSSET, options.as_flattened());
         assert_eq!(ask(&master, "SET key value"), "OK");
         assert_eq!(ask(&replica, &format!("REPLICAOF 127.0.0.1 {}", master.port())), "OK");
-        wait_until(&format!("the replica syncs with {key} under {protocol}"), || ask(&replica, "GET key") == "value");
+        wait_until(&format!("the replica syncs under {protocol}"), || ask(&replica, "GET key") == "value");
     }
 }

@@ -3,9 +3,14 @@
 //! The two have the same interface, so no other module names either. docs/design/packages.md explains why both remain.
 
 #[cfg(feature = "aws-lc-rs")]
+mod aws_lc;
+
+#[cfg(feature = "aws-lc-rs")]
+pub(crate) use aws_lc::default_provider;
+#[cfg(feature = "aws-lc-rs")]
 pub use aws_lc_rs::{aead, digest, hmac};
 #[cfg(feature = "aws-lc-rs")]
-pub(crate) use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+pub(crate) use rustls::crypto::aws_lc_rs::cipher_suite;
 
 #[cfg(not(feature = "aws-lc-rs"))]
 pub use ring::{aead, digest, hmac};
