@@ -379,7 +379,7 @@ impl Cluster {
     pub fn failover(&mut self, now: Now, how: Failover) -> Result<(), CommandError> {
         self.now = now;
         // During an arbitration, this master waits for the others to decide the outcome of a graceful failover.
-        if how == Failover::Takeover && self.arbitration.is_some() {
+        if how == Failover::Takeover && self.is_arbitrating() {
             self.overrule_arbitration();
             self.finish_call();
             return Ok(());

@@ -20,7 +20,7 @@
 
 use std::collections::BTreeSet;
 
-use super::arbitration::{Dispute, Party};
+use super::authority::{Dispute, Party};
 use super::candidacy::Reason;
 use super::failback::Departure;
 use super::failure::can_take_over;

@@ -219,7 +219,7 @@ impl Cluster {
     pub(super) fn note_demotion(&mut self) {
         let is_failback = self.failback.has_paused && self.is_failing_over();
         // A restarted master accepts clients before it yields, or learns that it has been replaced.
-        let is_replaced_early = self.confirmation.is_some() || self.in_sync.is_excluded;
+        let is_replaced_early = self.is_fenced() || self.in_sync.is_excluded;
         self.failback.is_role_change_unasked = is_failback || is_replaced_early;
         self.failback.has_paused = false;
         self.cancel_failback();

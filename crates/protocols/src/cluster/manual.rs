@@ -14,7 +14,7 @@
 //! A master that aborts the failover after it has reported its offset cannot know whether the replica has won. If the
 //! replica and all voters support it, an `arbitration` decides before writes resume. Such a failover is *revocable*.
 
-use super::arbitration::{Dispute, Party};
+use super::authority::{Dispute, Party};
 use super::node::{MYSELF, NodeId, NodeKey};
 use super::shutdown_failover::ShutdownFailover;
 use super::wire::{Body, Header, Kind, RunId, StatusFlags};
@@ -191,7 +191,7 @@ impl Cluster {
     /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
     /// that it knows of.
     pub fn is_failing_over(&self) -> bool {
-        self.manual.is_master_paused() || self.arbitration.is_some()
+        self.manual.is_master_paused() || self.is_arbitrating()
     }
 
     /// Handles a request to take over from this replica's master, which is shutting down or failing back. The request
@@ -235,7 +235,7 @@ impl Cluster {
         let timeout_us = self.settings.manual_failover_timeout_ms.saturating_mul(1000);
         // Two candidates could both win. The later request therefore revokes the earlier one first.
         let has_other_candidate = self.manual.dispute().is_some_and(|dispute| dispute.rival != sender);
-        if has_other_candidate || self.arbitration.is_some() {
+        if has_other_candidate || self.is_arbitrating() {
             let until = self.now.mono.plus_us(timeout_us);
             self.manual.deferred_request = Some(DeferredRequest { replica: sender, link, until });
             self.abort_pause();
@@ -372,7 +372,7 @@ impl Cluster {
 
     /// Handles a request that has waited for an arbitration, once that is over.
     fn start_deferred_request(&mut self) {
-        if self.arbitration.is_some() {
+        if self.is_arbitrating() {
             return;
         }
         let Some(request) = self.manual.deferred_request.take() else { return };
@@ -385,7 +385,7 @@ impl Cluster {
     fn paused_master_step(&mut self) {
         let Some(master) = self.manual.as_master else { return };
         debug_assert!(self.nodes.myself().is_master(), "a demotion ends the pause");
-        debug_assert!(self.arbitration.is_none(), "an arbitration defers further failovers");
+        debug_assert!(!self.is_arbitrating(), "an arbitration defers further failovers");
         let now = self.now.mono;
         if now >= master.deadline() {
             log::warning("Manual failover timed out.");

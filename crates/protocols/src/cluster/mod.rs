@@ -8,10 +8,9 @@
 
 pub mod admin;
 mod arbiter;
-mod arbitration;
+mod authority;
 mod candidacy;
 mod claim;
-mod confirmation;
 mod election;
 pub(crate) mod failback;
 mod failure;
@@ -225,10 +224,7 @@ pub struct Cluster {
     announced: StatusFlags,
     /// This node's epoch and number of slots in the last `Save`.
     saved_claim: ClaimVersion,
-    /// Set while this master waits for a majority to confirm its slots.
-    confirmation: Option<confirmation::Confirmation>,
-    /// Set while the voters have yet to decide a graceful failover in which this master takes part.
-    arbitration: Option<arbitration::Arbitration>,
+    authority: authority::Authority,
     candidacy: candidacy::Candidacy,
     in_sync: InSyncFacts,
     settings: Settings,
@@ -332,7 +328,7 @@ impl Cluster {
         crate::base::log::notice(&format!("Node configuration loaded, I'm {}", cluster.nodes.myself().id));
         cluster.reported_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
-        cluster.confirmation = Some(confirmation::Confirmation::after_restart());
+        cluster.authority = authority::Authority::after_restart();
         if let Some(dispute) = file.dispute {
             cluster.restore_dispute(dispute);
         }
@@ -352,8 +348,7 @@ impl Cluster {
             run: RunId(NonZeroU64::MIN | rng.next_u64()),
             announced: StatusFlags::default(),
             saved_claim: ClaimVersion::of(nodes.myself()),
-            confirmation: None,
-            arbitration: None,
+            authority: authority::Authority::default(),
             candidacy: candidacy::Candidacy::default(),
             in_sync: InSyncFacts::default(),
             pending_assignments: BTreeMap::new(),
@@ -590,8 +585,7 @@ impl Cluster {
         self.served = SlotSet::default();
         self.served_reads = SlotSet::default();
         if self.state.is_ok && self.nodes.myself().is_master() {
-            assert!(self.confirmation.is_none(), "only a confirmed master serves");
-            debug_assert!(!self.is_arbitration_overdue(), "a disputed master stops serving when its pause ends");
+            assert!(self.may_serve(), "a master in doubt serves nothing");
             self.served = self.nodes.myself().slots.clone();
             for slot in self.migrating.keys() {
                 self.served.remove(*slot);

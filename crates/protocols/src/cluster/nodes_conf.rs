@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-use super::arbitration::{Dispute, Party};
+use super::authority::{Dispute, Party};
 use super::node::{Address, FLAG_NAMES, MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 use super::{ClientTransport, Cluster};
 use crate::base::number::parse_leading_integer;

@@ -85,7 +85,7 @@ impl Cluster {
     /// Should the shutdown wait, because a replica may still take over or an arbitration can still be settled?
     pub fn is_handing_over(&self) -> bool {
         // A master that exits with an open dispute would have to settle it at its next start, which takes longer.
-        let is_settling = self.arbitration.is_some() && !self.is_arbitration_overdue() && self.has_linked_majority();
+        let is_settling = self.is_arbitrating() && !self.is_arbitration_overdue() && self.has_linked_majority();
         self.manual.shutdown_failover.is_some() || is_settling
     }
 
@@ -122,7 +122,7 @@ impl Cluster {
         }
         // Abort any pause for the replica that was asked last. This can start an arbitration.
         self.abort_pause();
-        if self.arbitration.is_some() {
+        if self.is_arbitrating() {
             // The next replica is asked once it is certain that the last one has not taken over.
             self.manual.shutdown_failover = Some(failover);
             return;

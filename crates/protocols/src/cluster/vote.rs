@@ -101,7 +101,7 @@ impl Cluster {
         let key = candidate.master.ok_or(unknown_master)?;
         let master = self.nodes.get(key).ok_or(unknown_master)?;
         // An arbitration is already deciding this master's graceful failover, so the request comes too late.
-        if key == MYSELF && self.arbitration.is_some() && header.status.has(StatusFlags::REVOCABLE) {
+        if key == MYSELF && self.is_arbitrating() && header.status.has(StatusFlags::REVOCABLE) {
             return Err("this master has aborted the failover".to_owned());
         }
         // Ignore the in-sync set if the master does not support synchronous replication: the shard may have been rolled

@@ -20,13 +20,13 @@
 
 use std::collections::BTreeSet;
 
-use super::arbiter::{Message, MessageKind};
-use super::election::EPOCHS_AHEAD;
-use super::node::{MYSELF, Node, NodeKey};
-use super::wire::{Header, StatusFlags};
-use super::{CRON_US, Cluster, Event, SaveNeed};
 use crate::base::log;
 use crate::base::time::MonoTime;
+use crate::cluster::arbiter::{Message, MessageKind};
+use crate::cluster::election::EPOCHS_AHEAD;
+use crate::cluster::node::{MYSELF, Node, NodeKey};
+use crate::cluster::wire::{Header, StatusFlags};
+use crate::cluster::{CRON_US, Cluster, Event, SaveNeed};
 
 /// How long a winner waits for its former master to replicate it, before it asks the voters instead.
 const CONCESSION_US: u64 = 100_000;
@@ -37,7 +37,7 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
 /// This node's part in the graceful failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Party {
+pub(in crate::cluster) enum Party {
     /// This node paused its writes for a candidate.
     FormerMaster,
     /// This node won the election.
@@ -46,10 +46,10 @@ pub(super) enum Party {
 
 /// A graceful failover whose outcome is not settled. nodes.conf stores it, so that a restart does not end it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dispute {
-    pub(super) party: Party,
+pub(in crate::cluster) struct Dispute {
+    pub(in crate::cluster) party: Party,
     /// The other node of the failover.
-    pub(super) rival: NodeKey,
+    pub(in crate::cluster) rival: NodeKey,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Arbitration {
 
 impl Cluster {
     /// Can the voters arbitrate between this node and `rival`? Redis, Valkey and Russet 0.4.0 cannot take part.
-    pub(super) fn can_arbitrate_with(&self, rival: NodeKey) -> bool {
+    pub(in crate::cluster) fn can_arbitrate_with(&self, rival: NodeKey) -> bool {
         if self.nodes.get(rival).is_none() {
             return false;
         }
@@ -113,42 +113,42 @@ impl Cluster {
     }
 
     pub(crate) fn is_arbitrating(&self) -> bool {
-        self.arbitration.is_some()
+        self.authority.arbitration.is_some()
     }
 
     /// The dispute that this node would have to settle after a restart. A master has one even before its arbitration,
     /// once it has sent its final offset in a failover that it can revoke.
-    pub(super) fn open_dispute(&self) -> Option<Dispute> {
-        match &self.arbitration {
+    pub(in crate::cluster) fn open_dispute(&self) -> Option<Dispute> {
+        match &self.authority.arbitration {
             Some(arbitration) => Some(arbitration.dispute),
             None => self.manual.dispute(),
         }
     }
 
     /// Has this node won a graceful failover that its former master could still revoke?
-    pub(super) fn is_unsettled_winner(&self) -> bool {
+    pub(in crate::cluster) fn is_unsettled_winner(&self) -> bool {
         self.open_dispute().is_some_and(|dispute| dispute.party == Party::Winner)
     }
 
     /// Has an arbitration outlasted the pause of writes, so that requests must fail?
-    pub(super) fn is_arbitration_overdue(&self) -> bool {
-        self.arbitration.as_ref().is_some_and(|arbitration| arbitration.paused_until.is_none())
+    pub(in crate::cluster) fn is_arbitration_overdue(&self) -> bool {
+        self.authority.arbitration.as_ref().is_some_and(|arbitration| arbitration.paused_until.is_none())
     }
 
     /// Continues the dispute that nodes.conf records, unless this node is the former master and the only voter.
-    pub(super) fn restore_dispute(&mut self, dispute: Dispute) {
+    pub(in crate::cluster) fn restore_dispute(&mut self, dispute: Dispute) {
         // A master may have followed the winner just before its crash. Without other voters, nothing would keep it
         // from displacing that winner.
         let lacks_witness = dispute.party == Party::FormerMaster && self.nodes.voter_count() == 1;
         if !lacks_witness {
-            self.arbitration = Some(Arbitration::new(dispute));
+            self.authority.arbitration = Some(Arbitration::new(dispute));
         }
     }
 
     /// Starts an arbitration, during which writes wait until `pause_end` at the latest.
-    pub(super) fn begin_arbitration(&mut self, dispute: Dispute, pause_end: MonoTime) {
+    pub(in crate::cluster) fn begin_arbitration(&mut self, dispute: Dispute, pause_end: MonoTime) {
         debug_assert!(self.nodes.myself().is_master(), "only a master has a claim to defend");
-        debug_assert!(self.arbitration.is_none(), "no failover starts during an arbitration");
+        debug_assert!(self.authority.arbitration.is_none(), "no failover starts during an arbitration");
         let mut arbitration = Arbitration::new(dispute);
         // The server lifts the pause by its own timer, so requests must begin to fail a little earlier.
         let MonoTime(pause_end_us) = pause_end;
@@ -156,15 +156,15 @@ impl Cluster {
         if dispute.party == Party::Winner {
             arbitration.next_request_at = self.now.mono.plus_us(CONCESSION_US);
         }
-        self.arbitration = Some(arbitration);
+        self.authority.arbitration = Some(arbitration);
         self.emit_event(Event::PauseWrites { until: pause_end });
         self.wake_at(self.now.mono);
     }
 
     /// Advances the arbitration, if there is one. It ends undecided, and writes resume, if this node has no slots left,
     /// the rival is forgotten, or a participant does not support arbitration.
-    pub(super) fn arbitration_step(&mut self) {
-        let Some(arbitration) = &self.arbitration else { return };
+    pub(in crate::cluster) fn arbitration_step(&mut self) {
+        let Some(arbitration) = &self.authority.arbitration else { return };
         if !self.nodes.myself().is_voter() || !self.can_arbitrate_with(arbitration.dispute.rival) {
             self.end_arbitration();
             return;
@@ -172,12 +172,12 @@ impl Cluster {
         self.expire_arbitration_pause();
         // `confirmation` is the separate check of a master's slots after a restart or the loss of its links. A
         // restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
-        if self.confirmation.is_some() {
+        if self.authority.confirmation.is_some() {
             return;
         }
         if self.has_irrevocable_vote_in(self.nodes.myself().shard_id) {
             // This node has voted for its own replacement. If that election fails, it starts over.
-            if let Some(arbitration) = &mut self.arbitration {
+            if let Some(arbitration) = &mut self.authority.arbitration {
                 arbitration.enter(Phase::Pending, self.now.mono);
             }
             return;
@@ -189,7 +189,7 @@ impl Cluster {
 
     /// Makes client requests fail with CLUSTERDOWN instead of wait, once the pause is over.
     fn expire_arbitration_pause(&mut self) {
-        let Some(arbitration) = &mut self.arbitration else { return };
+        let Some(arbitration) = &mut self.authority.arbitration else { return };
         let Some(until) = arbitration.paused_until else { return };
         if self.now.mono < until {
             self.wake_at(until);
@@ -205,7 +205,7 @@ impl Cluster {
     /// Starts the first phase, or another election if the current phase's epoch is outdated.
     fn start_due_phase(&mut self) {
         let now = self.now.mono;
-        let Some(arbitration) = &mut self.arbitration else { return };
+        let Some(arbitration) = &mut self.authority.arbitration else { return };
         let is_pending = arbitration.phase == Phase::Pending;
         if is_pending && arbitration.dispute.party == Party::Winner {
             // The election of the failover was the winner's first phase.
@@ -241,7 +241,7 @@ impl Cluster {
 
     /// The current phase, if a quorum has granted its request.
     fn granted_phase(&self) -> Option<Phase> {
-        let arbitration = self.arbitration.as_ref()?;
+        let arbitration = self.authority.arbitration.as_ref()?;
         // Both rivals regard themselves as their shard's voter. If both counted that vote, their quorums could be
         // disjoint. It belongs to the former master, and the winner needs enough of the others to deny it a majority.
         let needed = match arbitration.dispute.party {
@@ -256,7 +256,7 @@ impl Cluster {
     /// Announces this node's claim with the epoch that it has won, and starts to collect confirmations.
     fn claim_in_epoch(&mut self, epoch: u64) {
         debug_assert!(epoch <= self.current_epoch, "no claim in a future epoch");
-        let Some(arbitration) = &mut self.arbitration else { return };
+        let Some(arbitration) = &mut self.authority.arbitration else { return };
         arbitration.enter(Phase::Confirming, self.now.mono);
         // An operator's CLUSTER BUMPEPOCH may have raised the epoch further in the meantime.
         let myself = self.nodes.myself_mut();
@@ -270,7 +270,7 @@ impl Cluster {
     fn send_due_requests(&mut self) {
         let now = self.now.mono;
         let Some(request) = self.current_request() else { return };
-        let Some(arbitration) = &mut self.arbitration else { return };
+        let Some(arbitration) = &mut self.authority.arbitration else { return };
         let next_request_at = arbitration.next_request_at;
         if now < next_request_at {
             self.wake_at(next_request_at);
@@ -290,7 +290,7 @@ impl Cluster {
 
     /// The request that the voters must grant in the current phase. None before the first phase.
     fn current_request(&self) -> Option<Message> {
-        match self.arbitration.as_ref()?.phase {
+        match self.authority.arbitration.as_ref()?.phase {
             Phase::Pending => None,
             Phase::Electing { epoch } => Some(Message { kind: MessageKind::VoteRequest, epoch }),
             Phase::Confirming => {
@@ -300,9 +300,9 @@ impl Cluster {
     }
 
     /// Records a voter's answer, unless it answers an earlier request.
-    pub(super) fn handle_arbiter_answer(&mut self, voter: NodeKey, answer: Message) {
+    pub(in crate::cluster) fn handle_arbiter_answer(&mut self, voter: NodeKey, answer: Message) {
         let Some(request) = self.current_request() else { return };
-        let Some(arbitration) = &mut self.arbitration else { return };
+        let Some(arbitration) = &mut self.authority.arbitration else { return };
         if answer.epoch != request.epoch {
             return;
         }
@@ -323,8 +323,8 @@ impl Cluster {
     }
 
     /// Settles a winner's claim if this header shows that the former master has become its replica.
-    pub(super) fn note_concession(&mut self, sender: NodeKey, header: &Header) {
-        let Some(Arbitration { dispute, .. }) = self.arbitration else { return };
+    pub(in crate::cluster) fn note_concession(&mut self, sender: NodeKey, header: &Header) {
+        let Some(Arbitration { dispute, .. }) = self.authority.arbitration else { return };
         let is_from_former_master = dispute.party == Party::Winner && dispute.rival == sender;
         let myself = self.nodes.myself();
         // A replica's header carries its master's configuration epoch. Comparing it excludes a delayed header from an
@@ -336,7 +336,7 @@ impl Cluster {
     }
 
     /// Decides the dispute in this node's favor without votes, for CLUSTER FAILOVER TAKEOVER.
-    pub(super) fn overrule_arbitration(&mut self) {
+    pub(in crate::cluster) fn overrule_arbitration(&mut self) {
         log::warning("Keeping the slots without a majority (user request).");
         // Skip any epochs that the rival may have taken without this node's knowledge.
         self.current_epoch += EPOCHS_AHEAD;
@@ -345,8 +345,8 @@ impl Cluster {
     }
 
     /// Ends the arbitration, whatever its outcome: lifts the pause of writes and removes the dispute from nodes.conf.
-    pub(super) fn end_arbitration(&mut self) {
-        if self.arbitration.take().is_some() {
+    pub(in crate::cluster) fn end_arbitration(&mut self) {
+        if self.authority.arbitration.take().is_some() {
             self.emit_event(Event::ResumeWrites);
             self.mark_changed(SaveNeed::Lazy);
             // A failover request or a shutdown may be waiting for this.

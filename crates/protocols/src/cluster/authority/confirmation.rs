@@ -20,13 +20,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Cluster;
-use super::failure::can_take_over;
-use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::state::STARTUP_WAIT_US;
-use super::wire::{Header, Kind, Status, StatusFlags};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
+use crate::cluster::Cluster;
+use crate::cluster::failure::can_take_over;
+use crate::cluster::node::{MYSELF, Node, NodeId, NodeKey};
+use crate::cluster::state::STARTUP_WAIT_US;
+use crate::cluster::wire::{Header, Kind, Status, StatusFlags};
 
 /// Redis and Valkey nodes send no confirmation; they answer a stale claim with an UPDATE on their own link. Their pong
 /// therefore counts as a confirmation only after this delay.
@@ -62,26 +62,25 @@ impl Confirmation {
 }
 
 impl Cluster {
-    /// Is this a master that may have been replaced without knowing it?
-    pub fn is_unconfirmed(&self) -> bool {
-        self.confirmation.is_some() || self.arbitration.is_some()
-    }
-
     /// Is this master asking for confirmations now? It does not ask while it loads its files or yields.
-    pub(super) fn wants_confirmation(&self) -> bool {
-        self.confirmation.is_some() && !self.readiness.is_loading_files && !self.is_yielding()
+    pub(in crate::cluster) fn wants_confirmation(&self) -> bool {
+        self.authority.confirmation.is_some() && !self.readiness.is_loading_files && !self.is_yielding()
     }
 
     /// Does this master wait for a replica with more data to be elected?
     pub fn is_yielding(&self) -> bool {
-        self.confirmation.as_ref().and_then(|waiting| waiting.yield_until).is_some_and(|until| self.now.mono < until)
+        self.authority
+            .confirmation
+            .as_ref()
+            .and_then(|waiting| waiting.yield_until)
+            .is_some_and(|until| self.now.mono < until)
     }
 
     /// Asks for the election of a replica that has more data. Returns false if this master has already served since it
     /// started, or an earlier attempt timed out. `replica` is only a name for the log.
     pub fn yield_to(&mut self, now: Now, replica: &str) -> bool {
         self.now = now;
-        if let Some(waiting) = &mut self.confirmation
+        if let Some(waiting) = &mut self.authority.confirmation
             && waiting.is_restart
             && waiting.yield_until.is_none()
         {
@@ -98,7 +97,7 @@ impl Cluster {
 
     /// Records that this replica has no more data than this master, so there is no reason to yield to it.
     pub fn note_compared(&mut self, replica: &NodeId) {
-        if let Some(waiting) = &mut self.confirmation
+        if let Some(waiting) = &mut self.authority.confirmation
             && let Some(key) = self.nodes.find(replica)
         {
             waiting.compared.insert(key);
@@ -107,9 +106,9 @@ impl Cluster {
 
     /// Stops serving if a replica and a majority of the voters have closed their links. A proxy in front of this master
     /// may have died, which those nodes cannot distinguish from an exit of this process.
-    pub(super) fn fence_if_abandoned(&mut self) {
+    pub(in crate::cluster) fn fence_if_abandoned(&mut self) {
         // Without `cluster-fail-on-refused`, closed links do not count as an exit.
-        if self.confirmation.is_some() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
+        if self.authority.confirmation.is_some() || !self.nodes.myself().is_voter() || !self.settings.fail_on_refused {
             return;
         }
         let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && self.has_disconnected(node)).count();
@@ -118,20 +117,20 @@ impl Cluster {
             log::warning(
                 "A replica and a majority of masters closed their links; serving no keys until a majority is back",
             );
-            self.confirmation = Some(Confirmation::default());
+            self.authority.confirmation = Some(Confirmation::default());
             self.needs_state_update = true;
         }
     }
 
     /// While this master is unconfirmed, pings the nodes that have not confirmed, and extends a yield if necessary.
-    pub(super) fn confirmation_cron(&mut self) {
+    pub(in crate::cluster) fn confirmation_cron(&mut self) {
         if self.readiness.is_loading_files {
             return;
         }
         // Keep yielding while no majority is reachable: no election can succeed then, and this master could not serve
         // either.
         let extends_yield = self.is_yielding() && !self.has_linked_majority();
-        let Some(waiting) = &mut self.confirmation else { return };
+        let Some(waiting) = &mut self.authority.confirmation else { return };
         if extends_yield {
             waiting.yield_until = Some(self.now.mono.plus_us(YIELD_US));
         }
@@ -144,7 +143,7 @@ impl Cluster {
     }
 
     /// Decides whether to confirm the slots that the sender of a ping claims, and records a confirmation's time.
-    pub(super) fn confirms(&mut self, sender: NodeKey, header: &Header) -> bool {
+    pub(in crate::cluster) fn confirms(&mut self, sender: NodeKey, header: &Header) -> bool {
         // A master asks for confirmation by setting this flag.
         if !header.status.has(StatusFlags::UNCONFIRMED) {
             return false;
@@ -165,7 +164,7 @@ impl Cluster {
     }
 
     /// Records a pong as a possible confirmation of this master's slots.
-    pub(super) fn note_confirmation(&mut self, sender: NodeKey, status: Status) {
+    pub(in crate::cluster) fn note_confirmation(&mut self, sender: NodeKey, status: Status) {
         if !self.wants_confirmation() {
             return;
         }
@@ -173,16 +172,16 @@ impl Cluster {
         if is_russet && !status.has(StatusFlags::CONFIRMED) {
             return;
         }
-        let Some(waiting) = &mut self.confirmation else { return };
+        let Some(waiting) = &mut self.authority.confirmation else { return };
         let delay_us = if is_russet { 0 } else { UPDATE_US };
         waiting.confirmed_by.entry(sender).or_insert(self.now.mono.plus_us(delay_us));
         self.needs_state_update = true;
     }
 
     /// Ends the wait for confirmation if this master may serve, or has no slots left.
-    pub(super) fn update_confirmation(&mut self) {
+    pub(in crate::cluster) fn update_confirmation(&mut self) {
         if !self.nodes.myself().is_voter() {
-            self.confirmation = None;
+            self.authority.confirmation = None;
         }
         if !self.wants_confirmation() {
             return;
@@ -193,19 +192,19 @@ impl Cluster {
             return;
         }
         self.start_waiting_once();
-        let Some(waiting) = &self.confirmation else { return };
+        let Some(waiting) = &self.authority.confirmation else { return };
         if !self.has_enough_confirmations(waiting) || self.awaits_newer_data(waiting) {
             return;
         }
         log::notice("A majority of masters has confirmed the slots of this node");
-        self.confirmation = None;
-        self.state.is_confirmed = true;
+        self.authority.confirmation = None;
+        self.authority.is_confirmed = true;
     }
 
     /// At the first call, starts the time for which this master waits for nodes with newer data.
     fn start_waiting_once(&mut self) {
         let former_master_us = self.former_master_wait_us();
-        let Some(waiting) = &mut self.confirmation else { return };
+        let Some(waiting) = &mut self.authority.confirmation else { return };
         if waiting.loaded_at.is_some() {
             return;
         }
@@ -249,7 +248,7 @@ impl Cluster {
     /// If this node crashed right after an early promotion, the former master's file is newer. Redis would not have
     /// failed over, and would wait for that master too.
     fn former_master_wait_us(&self) -> u64 {
-        let Some(waiting) = &self.confirmation else { return 0 };
+        let Some(waiting) = &self.authority.confirmation else { return 0 };
         // `former_master` is set only if this node crashed while its RDB file was still the one saved as a replica.
         let Some(former_master) = self.readiness.former_master.and_then(|id| self.nodes.find(&id)) else { return 0 };
         if waiting.compared.contains(&former_master) {

@@ -1,0 +1,105 @@
+//! A master's authority over its slots. There is one rule: **a master in doubt neither serves nor raises its epoch by
+//! itself, until a majority has confirmed its claim since the doubt arose.** A higher epoch would take the slots back
+//! from a successor, and discard that node's writes.
+//!
+//! `Doubt` lists the causes. `may_serve` and `may_raise_epoch` apply the rule, and every automatic rise of an epoch asks
+//! the latter. Epochs from votes and from an operator's commands are exempt. docs/design/failover.md has the diagram.
+//!
+//! Deliberately absent: elections (`election`, `vote`), the voter's side of an arbitration (`arbiter`), and the in-sync
+//! set, which decides who has the data. Called by the rest of `cluster`.
+
+mod arbitration;
+mod confirmation;
+mod rejoin;
+
+pub(super) use arbitration::{Dispute, Party};
+
+use super::Cluster;
+use crate::base::time::{MonoTime, Now};
+use arbitration::Arbitration;
+use confirmation::Confirmation;
+
+/// What this node knows about the validity of its own claim.
+#[derive(Debug, Default)]
+pub(super) struct Authority {
+    /// Set while this master waits for a majority to confirm its slots.
+    confirmation: Option<Confirmation>,
+    /// When this node last saw less than a majority of the voters.
+    minority_at: Option<MonoTime>,
+    /// Set while the voters have yet to decide a graceful failover in which this master takes part.
+    arbitration: Option<Arbitration>,
+    /// Has a majority confirmed the slots that this master started with?
+    is_confirmed: bool,
+}
+
+/// A reason why this master may have been replaced. Those that stop it from serving come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Doubt {
+    /// This master has restarted, or its peers have closed their links.
+    Fenced,
+    /// A graceful failover has outlasted its pause of writes without a decision.
+    Undecided,
+    /// This master has recently been in a minority.
+    Rejoining,
+    /// The outcome of a graceful failover is open, and writes are paused.
+    Paused,
+}
+
+impl Authority {
+    pub(super) fn after_restart() -> Authority {
+        Authority { confirmation: Some(Confirmation::after_restart()), ..Authority::default() }
+    }
+}
+
+impl Cluster {
+    /// Does this node's authority allow the cluster state `ok`? A pause still serves reads, and makes writes wait.
+    pub(super) fn may_serve(&self) -> bool {
+        match self.first_doubt(self.now.mono) {
+            None | Some(Doubt::Paused) => true,
+            // A replica returns to service at once, and stays in service if it is promoted soon afterwards.
+            Some(Doubt::Rejoining) => self.nodes.myself().is_replica() || self.state.is_ok,
+            Some(Doubt::Fenced | Doubt::Undecided) => false,
+        }
+    }
+
+    /// May this master take a new epoch without votes? Recent answers from a majority must also rule out a doubt that
+    /// it has not noticed yet.
+    pub(super) fn may_raise_epoch(&self, now: Now) -> bool {
+        self.first_doubt(now.mono).is_none() && self.has_majority_contact(now)
+    }
+
+    /// Whether this master may claim slots: a majority of the masters is answering it, and it cannot have a successor.
+    pub fn is_up_to_date(&self, now: Now) -> bool {
+        self.may_raise_epoch(now)
+    }
+
+    /// Is this a master that has restarted, has lost its links, or awaits the result of an arbitration?
+    pub fn is_unconfirmed(&self) -> bool {
+        self.is_fenced() || self.is_arbitrating()
+    }
+
+    /// Has this master restarted or lost its links, and not been confirmed since?
+    pub(super) fn is_fenced(&self) -> bool {
+        self.authority.confirmation.is_some()
+    }
+
+    /// Has a majority confirmed the slots that this master started with?
+    pub(super) fn was_ever_confirmed(&self) -> bool {
+        self.authority.is_confirmed
+    }
+
+    /// The first of this master's doubts, if it has any.
+    fn first_doubt(&self, now: MonoTime) -> Option<Doubt> {
+        if self.is_fenced() {
+            Some(Doubt::Fenced)
+        } else if self.is_arbitration_overdue() {
+            Some(Doubt::Undecided)
+        } else if self.was_recently_in_minority(now) {
+            Some(Doubt::Rejoining)
+        } else if self.is_arbitrating() {
+            Some(Doubt::Paused)
+        } else {
+            None
+        }
+    }
+}
