@@ -2,6 +2,7 @@
 //! `RUSSET_SIM_SEEDS` sets the number of histories, and `RUSSET_SIM_SEED` the first seed.
 
 mod access_hints;
+mod authority;
 mod cache_stats;
 mod checks;
 mod cluster_bus;

@@ -270,10 +270,13 @@ impl Cluster {
         let Some(other) = self.nodes.get(sender) else { return };
         let myself = self.nodes.myself();
         let collides = myself.is_master() && header.is_from_master() && header.config_epoch == myself.config_epoch;
-        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
-        // That is the case while a majority has yet to confirm its slots, or to decide its graceful failover.
-        let may_be_replaced = self.is_unconfirmed() || self.open_dispute().is_some();
-        if !collides || myself.id >= other.id || may_be_replaced {
+        if !collides || myself.id >= other.id {
+            return;
+        }
+        // A master without slots has no claim that a new epoch could revive. Any other master tries again at the next
+        // heartbeat.
+        let may_raise_epoch = self.may_raise_epoch(self.now) && self.open_dispute().is_none();
+        if myself.is_voter() && !may_raise_epoch {
             return;
         }
         let other = other.id;

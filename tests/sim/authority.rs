@@ -1,0 +1,59 @@
+//! A master that may have been replaced does not raise its epoch by itself.
+
+use crate::episodes::{Files, Setup, isolate};
+use crate::network::Verdict;
+use crate::scene::{Scene, serves};
+use crate::world::World;
+
+fn config_epoch(world: &World, node: usize) -> u64 {
+    world.cluster(node).expect("the node runs").nodes().myself().config_epoch
+}
+
+/// Cuts off the master that must resolve a collision, and gives it the epoch of another master. Returns the two.
+fn collide_in_partition(scene: &mut Scene) -> [usize; 2] {
+    let mut masters = [0, 1];
+    masters.sort_by_key(|node| scene.world.cluster(*node).expect("the node runs").nodes().myself().id);
+    // Unlike dropped packets, rejected ones do not arrive after the partition.
+    isolate(&mut scene.world, masters[0], Verdict::Reject, None);
+    for node in masters {
+        scene.ask(node, "CLUSTER BUMPEPOCH");
+    }
+    assert_eq!(config_epoch(&scene.world, 0), config_epoch(&scene.world, 1));
+    masters
+}
+
+#[test]
+fn a_replaced_master_does_not_regain_its_slots_through_an_epoch_collision() {
+    for seed in 1..=8 {
+        let mut scene = Scene::of(Setup { timeout_ms: 2000, ..Setup::of(Files::Aof) }, seed);
+        let [master, other] = collide_in_partition(&mut scene);
+        let successor = master + 3;
+        scene.wait(10_000, |world| serves(world, successor));
+        scene.run(15_000);
+
+        // The first header that the master receives has its own configuration epoch, and the new current epoch.
+        let epoch = config_epoch(&scene.world, master);
+        scene.world.heal();
+        for node in (0..6).filter(|node| ![master, other].contains(node)) {
+            scene.world.cut(node, master);
+        }
+        scene.run(3000);
+        let later_epoch = config_epoch(&scene.world, master);
+        scene.settle();
+        let result = scene.history.check_writes_by_node(&mut scene.world, master, |node, _| node == successor);
+        assert_eq!((result, later_epoch), (Ok(()), epoch), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_master_that_was_not_replaced_resolves_its_collision_after_the_partition() {
+    let mut scene = Scene::of(Setup { timeout_ms: 2000, ..Setup::of(Files::Aof) }, 1);
+    for replica in 3..6 {
+        scene.ask(replica, "CONFIG SET cluster-replica-no-failover yes");
+    }
+    let [master, other] = collide_in_partition(&mut scene);
+    scene.run(8000);
+    scene.world.heal();
+    scene.wait(5000, |world| config_epoch(world, master) > config_epoch(world, other));
+    scene.assert_nothing_lost_and_master_is(master);
+}
