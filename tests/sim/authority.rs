@@ -2,7 +2,7 @@
 
 use crate::episodes::{Files, Setup, isolate};
 use crate::network::Verdict;
-use crate::scene::{Scene, serves};
+use crate::scene::{A, B, Scene, serves};
 use crate::world::World;
 
 fn config_epoch(world: &World, node: usize) -> u64 {
@@ -56,4 +56,22 @@ fn a_master_that_was_not_replaced_resolves_its_collision_after_the_partition() {
     scene.world.heal();
     scene.wait(5000, |world| config_epoch(world, master) > config_epoch(world, other));
     scene.assert_nothing_lost_and_master_is(master);
+}
+
+#[test]
+fn a_master_serves_reads_but_claims_no_slots_while_its_candidate_may_win() {
+    let may_claim = |scene: &mut Scene| {
+        let server = &scene.world.node(A).expect("the master runs").server;
+        server.cluster.as_ref().expect("a cluster").is_up_to_date(server.now)
+    };
+    let mut scene = Scene::new(Files::Aof);
+    assert!(may_claim(&mut scene));
+    scene.world.hold_job(B, Some("nodes-conf"));
+    let operator = scene.world.connect(B).expect("the replica runs");
+    scene.world.send(operator, b"CLUSTER FAILOVER\r\n");
+    scene.run(1000);
+    assert!(!may_claim(&mut scene));
+    assert_eq!(scene.ask(A, "EXISTS b"), ":1");
+    scene.run(10_000);
+    assert!(may_claim(&mut scene), "the failover has timed out");
 }

@@ -33,7 +33,8 @@ impl Cluster {
         self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count() >= self.nodes.quorum()
     }
 
-    /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved.
+    /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved. The
+    /// caller must have checked `is_up_to_date`, as for `renew_claim` and `take_slots_back`.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
         for slot in slots.iter() {

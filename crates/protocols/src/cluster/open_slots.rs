@@ -302,11 +302,7 @@ impl Cluster {
                 assignment.is_outbid = false;
             }
         }
-        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
-        // A replacement is possible without steady contact with a majority of the masters, or while the outcome of a
-        // failover is unsettled (a *dispute*).
-        let may_be_replaced = !self.may_raise_epoch(self.now) || self.open_dispute().is_some();
-        if !self.nodes.myself().is_master() || may_be_replaced {
+        if !self.nodes.myself().is_master() || !self.may_raise_epoch(self.now) {
             return;
         }
         let is_released = |(slot, from): &(&Slot, &NodeKey)| {

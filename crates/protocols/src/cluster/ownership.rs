@@ -275,8 +275,7 @@ impl Cluster {
         }
         // A master without slots has no claim that a new epoch could revive. Any other master tries again at the next
         // heartbeat.
-        let may_raise_epoch = self.may_raise_epoch(self.now) && self.open_dispute().is_none();
-        if myself.is_voter() && !may_raise_epoch {
+        if myself.is_voter() && !self.may_raise_epoch(self.now) {
             return;
         }
         let other = other.id;

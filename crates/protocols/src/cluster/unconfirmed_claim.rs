@@ -52,10 +52,7 @@ impl Cluster {
     /// Takes a new epoch if the header has a void claim to this master's slots.
     pub(super) fn outbid_if_void(&mut self, sender: NodeKey, header: &Header) {
         let claims_own_slots = header.slots.without(&self.nodes.myself().slots) != header.slots;
-        // A master that may have been replaced must not take a new epoch, which would give it its former slots back.
-        let may_be_replaced =
-            !self.may_raise_epoch(self.now) || self.open_dispute().is_some() || self.is_failing_over();
-        if !claims_own_slots || may_be_replaced || !self.is_void_claim(sender, header) {
+        if !claims_own_slots || !self.may_raise_epoch(self.now) || !self.is_void_claim(sender, header) {
             return;
         }
         // The new epoch would also override a claim to other slots that this master has not heard, so it asks first.

@@ -96,7 +96,8 @@ impl Cluster {
             Some(Doubt::Undecided)
         } else if self.was_recently_in_minority(now) {
             Some(Doubt::Rejoining)
-        } else if self.is_arbitrating() {
+        } else if self.is_arbitrating() || self.manual.has_sent_offset() {
+            // No candidate can win before it has the final offset, which waits for pending slot transfers.
             Some(Doubt::Paused)
         } else {
             None
