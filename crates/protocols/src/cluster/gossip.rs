@@ -401,7 +401,6 @@ impl Cluster {
         self.note_status(link, sender, header.status);
         if kind == Kind::Pong && dialed_node.is_some() {
             self.handle_pong(sender, header);
-            self.note_confirmation(sender, header.status);
         }
         if kind == Kind::Ping && dialed_node.is_none() {
             self.accept_announced_address(sender, self.sender_address(header, &peer_ip));
@@ -519,11 +518,8 @@ impl Cluster {
     /// Records that a node has answered on this node's outbound link.
     fn handle_pong(&mut self, key: NodeKey, header: &Header) {
         let now = self.now;
-        if let Some(ping) = self.nodes.get_mut(key).and_then(|node| node.ping_sent.take()) {
-            // After a partition, this master counts the answers that confirm that it still owns its slots.
-            self.note_rejoin_answer(key, ping.mono, header);
-        }
         let Some(node) = self.nodes.get_mut(key) else { return };
+        let ping = node.ping_sent.take();
         node.pong_received = Some(now);
         // Reset the counts of refused and of failed connection attempts.
         node.refusals = 0;
@@ -534,6 +530,9 @@ impl Cluster {
             node.moved_at = Some(now.mono);
         }
         self.clear_failure(key);
+        if let Some(ping) = ping {
+            self.note_confirmation(key, ping.mono, header.status);
+        }
     }
 
     /// Learns this node's IP address from the local end of an inbound connection. The address may have changed since

@@ -505,7 +505,6 @@ impl Cluster {
             self.needs_state_update = false;
             // If the peer of a slot migration has failed over, the migration continues with its successor.
             self.follow_open_slots();
-            self.update_confirmation();
             self.update_state();
             self.emit_lost_slots();
             self.emit_role_change();

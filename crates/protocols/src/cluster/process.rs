@@ -42,8 +42,6 @@ pub(super) struct Process {
     pub(super) replaced_early: Option<EarlyVote>,
     /// True if the node is a replica of this server, and its replication link is in sync.
     pub(super) is_in_sync: bool,
-    /// The last ping that the node has answered.
-    pub(super) answered_ping: Option<AnsweredPing>,
     contender: Option<Contender>,
     /// A process that provably ran at the same time as another process with this node ID. Its data are stale, so it is
     /// still ignored after the other process exits.
@@ -55,13 +53,6 @@ pub(super) struct Process {
 pub(super) struct EarlyVote {
     pub(super) at: MonoTime,
     pub(super) successor: NodeKey,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AnsweredPing {
-    pub(super) sent_at: MonoTime,
-    /// Whether the answer confirmed this server's slots.
-    pub(super) is_confirmed: bool,
 }
 
 /// The last process that appeared with a node's ID while another process was still connected.
@@ -197,7 +188,7 @@ impl Cluster {
     pub(super) fn own_status(&self) -> Status {
         let flags = StatusFlags::of(self.readiness.durability)
             .or_if(StatusFlags::LOADING, self.readiness.is_loading_files)
-            .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation() || self.is_rejoining())
+            .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
             // These two flags are capabilities, which this release always has.

@@ -31,14 +31,14 @@ impl Cluster {
 
     /// Recomputes the state, and reports a change.
     pub(super) fn update_state(&mut self) {
-        let now = self.now.mono;
-        let is_master = self.nodes.myself().is_master();
-        let is_starting = !self.state.is_ok && !self.was_ever_confirmed() && now.since(self.started) < STARTUP_WAIT_US;
-        if is_master && is_starting {
+        let has_majority = self.reaches_majority();
+        if !has_majority && !self.is_starting() {
+            self.authority.note_minority(self.now.mono);
+        }
+        self.update_confirmation();
+        if self.is_starting() {
             return;
         }
-        let has_majority = self.reaches_majority();
-        self.note_majority(has_majority);
         let is_ok = has_majority && self.may_serve() && self.has_required_coverage();
         if is_ok == self.state.is_ok {
             return;
@@ -48,8 +48,14 @@ impl Cluster {
         self.emit_event(Event::StateChanged { is_ok });
     }
 
+    /// Is this a master that is still within `STARTUP_WAIT_US`? A confirmation ends that wait.
+    fn is_starting(&self) -> bool {
+        let is_recent = self.now.mono.since(self.started) < STARTUP_WAIT_US;
+        self.nodes.myself().is_master() && is_recent && !self.state.is_ok && !self.was_ever_confirmed()
+    }
+
     /// Is a majority of the masters with slots free of failure flags? A voter must also have heard from a majority.
-    fn reaches_majority(&self) -> bool {
+    pub(super) fn reaches_majority(&self) -> bool {
         let reachable = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
         reachable.count() >= self.nodes.quorum() && !self.has_lost_majority()
     }

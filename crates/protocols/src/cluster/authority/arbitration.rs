@@ -18,13 +18,12 @@
 //!
 //! The *voters* are the masters with slots. A *claim* is a master's slots with its configuration epoch.
 
-use std::collections::BTreeSet;
-
+use super::tally::Tally;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::arbiter::{Message, MessageKind};
 use crate::cluster::election::EPOCHS_AHEAD;
-use crate::cluster::node::{MYSELF, Node, NodeKey};
+use crate::cluster::node::{Node, NodeKey};
 use crate::cluster::wire::{Header, StatusFlags};
 use crate::cluster::{CRON_US, Cluster, Event, SaveNeed};
 
@@ -68,7 +67,7 @@ pub(super) struct Arbitration {
     dispute: Dispute,
     phase: Phase,
     /// The other voters that have granted the request of the current phase.
-    granted_by: BTreeSet<NodeKey>,
+    granted_by: Tally,
     next_request_at: MonoTime,
     /// When another election starts. It is set once a voter has reported that the current phase's epoch is outdated.
     next_election_at: Option<MonoTime>,
@@ -83,7 +82,7 @@ impl Arbitration {
         Arbitration {
             dispute,
             phase: Phase::Pending,
-            granted_by: BTreeSet::new(),
+            granted_by: Tally::default(),
             next_request_at: MonoTime(0),
             next_election_at: None,
             election_count: 0,
@@ -94,7 +93,7 @@ impl Arbitration {
     /// Starts `phase` without any grants. Its request is due immediately.
     fn enter(&mut self, phase: Phase, now: MonoTime) {
         self.phase = phase;
-        self.granted_by.clear();
+        self.granted_by = Tally::default();
         self.next_request_at = now;
         self.next_election_at = None;
     }
@@ -170,9 +169,8 @@ impl Cluster {
             return;
         }
         self.expire_arbitration_pause();
-        // `confirmation` is the separate check of a master's slots after a restart or the loss of its links. A
-        // restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
-        if self.authority.confirmation.is_some() {
+        // A restarted master may have to yield to a replica with more data, so it must not outbid that replica yet.
+        if self.is_fenced() {
             return;
         }
         if self.has_irrevocable_vote_in(self.nodes.myself().shard_id) {
@@ -244,13 +242,12 @@ impl Cluster {
         let arbitration = self.authority.arbitration.as_ref()?;
         // Both rivals regard themselves as their shard's voter. If both counted that vote, their quorums could be
         // disjoint. It belongs to the former master, and the winner needs enough of the others to deny it a majority.
-        let needed = match arbitration.dispute.party {
-            Party::FormerMaster => self.nodes.quorum() - 1,
-            Party::Winner => self.nodes.voter_count().div_ceil(2),
+        let grants = &arbitration.granted_by;
+        let is_granted = match arbitration.dispute.party {
+            Party::FormerMaster => grants.has_majority(&self.nodes, self.now.mono),
+            Party::Winner => grants.voter_count(&self.nodes, self.now.mono) >= self.nodes.voter_count().div_ceil(2),
         };
-        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter());
-        let granted = voters.filter(|(key, _)| arbitration.granted_by.contains(key)).count();
-        (granted >= needed).then_some(arbitration.phase)
+        is_granted.then_some(arbitration.phase)
     }
 
     /// Announces this node's claim with the epoch that it has won, and starts to collect confirmations.
@@ -279,7 +276,7 @@ impl Cluster {
         arbitration.next_request_at = now.plus_us(REPEAT_US);
         let is_awaited = |key: NodeKey, node: &Node| {
             let is_arbiter = node.is_voter() && node.process.status.has(StatusFlags::ARBITRATES);
-            is_arbiter && key != MYSELF && !arbitration.granted_by.contains(&key)
+            is_arbiter && arbitration.granted_by.awaits(key)
         };
         let awaited = self.nodes.iter().filter(|(key, node)| is_awaited(*key, node));
         let awaited: Vec<NodeKey> = awaited.map(|(key, _)| key).collect();
@@ -309,7 +306,7 @@ impl Cluster {
         match (request.kind, answer.kind) {
             (MessageKind::VoteRequest, MessageKind::Vote)
             | (MessageKind::ConfirmationRequest, MessageKind::Confirmation) => {
-                arbitration.granted_by.insert(voter);
+                arbitration.granted_by.add(voter, self.now.mono);
             }
             (_, MessageKind::Outdated) if arbitration.next_election_at.is_none() => {
                 // The other voters may still form a quorum. The delay is random and grows, so that the elections of

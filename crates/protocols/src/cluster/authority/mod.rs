@@ -10,26 +10,34 @@
 
 mod arbitration;
 mod confirmation;
-mod rejoin;
+mod fence;
+mod tally;
 
 pub(super) use arbitration::{Dispute, Party};
 
 use super::Cluster;
 use crate::base::time::{MonoTime, Now};
 use arbitration::Arbitration;
-use confirmation::Confirmation;
+use fence::Fence;
+use tally::Tally;
+
+/// After a partition, Redis waits for the node timeout within these bounds, and then serves without a confirmation. This
+/// master must not stay down for longer: voters that have flagged it as failed confirm nothing for two node timeouts.
+const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
 
 /// What this node knows about the validity of its own claim.
 #[derive(Debug, Default)]
 pub(super) struct Authority {
-    /// Set while this master waits for a majority to confirm its slots.
-    confirmation: Option<Confirmation>,
+    fence: Option<Fence>,
     /// When this node last saw less than a majority of the voters.
     minority_at: Option<MonoTime>,
+    /// When this master was last fenced or in a minority. Answers to earlier pings confirm nothing.
+    doubted_at: MonoTime,
+    /// The confirmations since `doubted_at`.
+    confirmations: Tally,
     /// Set while the voters have yet to decide a graceful failover in which this master takes part.
     arbitration: Option<Arbitration>,
-    /// Has a majority confirmed the slots that this master started with?
-    is_confirmed: bool,
+    was_ever_confirmed: bool,
 }
 
 /// A reason why this master may have been replaced. Those that stop it from serving come first.
@@ -47,7 +55,18 @@ enum Doubt {
 
 impl Authority {
     pub(super) fn after_restart() -> Authority {
-        Authority { confirmation: Some(Confirmation::after_restart()), ..Authority::default() }
+        Authority { fence: Some(Fence::after_restart()), ..Authority::default() }
+    }
+
+    /// Records that this node reaches less than a majority of the voters.
+    pub(super) fn note_minority(&mut self, now: MonoTime) {
+        self.minority_at = Some(now);
+        self.renew_doubt(now);
+    }
+
+    fn renew_doubt(&mut self, now: MonoTime) {
+        self.doubted_at = now;
+        self.confirmations = Tally::default();
     }
 }
 
@@ -80,12 +99,12 @@ impl Cluster {
 
     /// Has this master restarted or lost its links, and not been confirmed since?
     pub(super) fn is_fenced(&self) -> bool {
-        self.authority.confirmation.is_some()
+        self.authority.fence.is_some()
     }
 
     /// Has a majority confirmed the slots that this master started with?
     pub(super) fn was_ever_confirmed(&self) -> bool {
-        self.authority.is_confirmed
+        self.authority.was_ever_confirmed
     }
 
     /// The first of this master's doubts, if it has any.
@@ -94,7 +113,7 @@ impl Cluster {
             Some(Doubt::Fenced)
         } else if self.is_arbitration_overdue() {
             Some(Doubt::Undecided)
-        } else if self.was_recently_in_minority(now) {
+        } else if self.is_rejoining(now) {
             Some(Doubt::Rejoining)
         } else if self.is_arbitrating() || self.manual.has_sent_offset() {
             // No candidate can win before it has the final offset, which waits for pending slot transfers.
@@ -102,5 +121,15 @@ impl Cluster {
         } else {
             None
         }
+    }
+
+    fn is_rejoining(&self, now: MonoTime) -> bool {
+        self.rejoins_at().is_some_and(|at| now < at)
+    }
+
+    /// When the wait after the last partition ends without a confirmation.
+    fn rejoins_at(&self) -> Option<MonoTime> {
+        let wait_us = self.settings.node_timeout_us().clamp(*REJOIN_US.start(), *REJOIN_US.end());
+        Some(self.authority.minority_at?.plus_us(wait_us))
     }
 }
