@@ -198,3 +198,34 @@ fn simultaneous_manual_failovers_do_not_retry_in_lockstep() {
         scene.wait(1500, |world| (3..6).all(|node| serves(world, node)));
     }
 }
+
+#[test]
+fn no_master_is_replaced_after_all_disks_have_stalled() {
+    for seed in 1..=4 {
+        let mut scene = start(seed);
+        for node in 0..6 {
+            scene.world.hold_job(node, Some("aof"));
+        }
+        scene.run(8000);
+        for node in 0..6 {
+            scene.world.hold_job(node, None);
+            scene.run(100);
+        }
+        scene.assert_nothing_lost_and_master_is(A);
+        assert!(is_master(&scene.world, 1) && is_master(&scene.world, 2), "seed {seed}");
+    }
+}
+
+#[test]
+fn voters_whose_turns_are_all_slow_still_detect_a_frozen_master() {
+    let mut scene = start(1);
+    scene.world.run_for(100);
+    scene.world.freeze(A);
+    for _ in 0..20 {
+        for voter in [1, 2] {
+            scene.world.pause(voter, 500);
+        }
+        scene.world.run_for(510);
+    }
+    assert!(is_master(&scene.world, B));
+}

@@ -8,7 +8,7 @@ pub use russet_core::prelude::*;
 use crate::base::commit::ReplOffset;
 use crate::base::job::Wake;
 use crate::base::slot::Slot;
-use crate::base::time::Now;
+use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::failback::FailbackFacts;
 use crate::cluster::node::{Node, NodeId};
@@ -36,6 +36,7 @@ russet_core::workspace_methods! {
         fn note_held_packets(self: &mut Self, has_held_packets: bool);
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
+        fn set_silent(self: &mut Self, now: MonoTime, is_silent: bool);
         fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);
         fn take_import_claim(self: &mut Self) -> bool;
         fn unsent_bytes(self: &Self) -> usize;

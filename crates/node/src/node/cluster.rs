@@ -65,8 +65,12 @@ impl Node {
     pub(super) fn update_disk_stall(&mut self) {
         let file = self.nodes_conf.as_ref().map(|conf| &conf.file);
         disk_stall::update(&mut self.server, file);
-        if let Some(conf) = &mut self.nodes_conf {
-            conf.set_silent(disk_stall::is_silent(&self.server));
+        let is_silent = disk_stall::is_silent(&self.server);
+        if let Some(conf) = &mut self.nodes_conf
+            && let Some(cluster) = &mut self.server.cluster
+        {
+            conf.set_silent(is_silent);
+            cluster.set_silent(self.server.now.mono, is_silent);
         }
     }
 

@@ -270,7 +270,7 @@ impl Cluster {
         if !self.nodes.myself().is_voter() || !has_majority_without_me {
             return false;
         }
-        // `PFAIL` does not disqualify a replica, because a master that sends no pings may come to suspect any node.
+        // `PFAIL` does not disqualify a replica, because it is only this master's opinion.
         let unfit = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
         let mut replicas = self.nodes.iter().filter(|(_, node)| node.is_replica() && node.master == Some(MYSELF));
         replicas.any(|(key, node)| !node.flags.has(unfit) && !self.is_loading(key))

@@ -15,8 +15,9 @@
 
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Kind};
-use super::{Cluster, Event, SaveNeed};
+use super::{CRON_US, Cluster, Event, SaveNeed};
 use crate::base::log;
+use crate::base::time::MonoTime;
 
 /// The number of masters that are notified immediately when a node is suspected. Each of them can then collect a
 /// majority of failure reports.
@@ -24,8 +25,45 @@ const COLLECTORS: usize = 3;
 /// If a failed master has restarted and still owns its slots, its `FAIL` flag may be cleared this many microseconds
 /// after the failure. A replica that was able to take over would have done so by then.
 const REFUSED_UNDO_US: u64 = 5_000_000;
+/// A cron run that is later than this shows that this node was frozen or blocked.
+const LATE_CRON_US: u64 = 2 * CRON_US;
+
+/// The latest time in which this node could not exchange packets. The silence of other nodes proves nothing then.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Absence {
+    /// Is the server holding all packets, because its disk hangs?
+    pub(super) is_silent: bool,
+    began: MonoTime,
+    ended: MonoTime,
+}
+
+impl Absence {
+    /// Records a cron run that was due at `due`. Each late run is an absence of its own, so that a node whose turns are
+    /// all slow still detects failures.
+    pub(super) fn note_cron(&mut self, due: MonoTime, now: MonoTime) {
+        if self.is_silent {
+            self.ended = now;
+        } else if now.since(due) > LATE_CRON_US {
+            self.began = due;
+            self.ended = now;
+        }
+    }
+
+    /// The part of the absence that lies after `start`.
+    fn duration_us_since(self, start: MonoTime) -> u64 {
+        self.ended.since(self.began.max(start))
+    }
+}
 
 impl Cluster {
+    /// Records whether the server holds all packets. They may arrive much later, so they report no failure meanwhile.
+    pub(crate) fn set_silent(&mut self, now: MonoTime, is_silent: bool) {
+        if is_silent && !self.absence.is_silent {
+            self.absence.began = now;
+        }
+        self.absence.is_silent = is_silent;
+    }
+
     /// Marks unresponsive nodes as `fail?` or `fail`, and reopens links that have been silent for half the timeout.
     pub(super) fn failure_cron(&mut self) {
         let now = self.now.mono;
@@ -38,7 +76,8 @@ impl Cluster {
             }
             // A node without a link or an address has an unanswered ping too, so the same timeout applies to it.
             let Some(ping) = node.ping_sent else { continue };
-            let silence_us = now.since(ping.mono.max(node.data_received));
+            let silent_since = ping.mono.max(node.data_received);
+            let silence_us = now.since(silent_since).saturating_sub(self.absence.duration_us_since(silent_since));
             let link = node.link.and_then(|link| self.links.get(link));
             let is_link_old = link.is_some_and(|link| now.since(link.created.mono) > timeout_us / 2);
             let is_stuck = is_link_old && silence_us > timeout_us / 2;
@@ -150,7 +189,7 @@ impl Cluster {
     /// Turns `fail?` into `fail` and broadcasts that, if a majority of the voters suspects the node.
     fn fail_if_majority(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get(key) else { return };
-        if !node.flags.has(NodeFlags::PFAIL) || node.flags.has(NodeFlags::FAIL) {
+        if !node.flags.has(NodeFlags::PFAIL) || node.flags.has(NodeFlags::FAIL) || self.absence.is_silent {
             return;
         }
         let id = node.id;

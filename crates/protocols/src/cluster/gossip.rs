@@ -244,6 +244,10 @@ impl Cluster {
             if key == MYSELF || Some(key) == to || !is_worth_gossip(node) {
                 continue;
             }
+            if self.absence.is_silent && node.is_suspect() {
+                // The report could be outdated by the time that the packet is released.
+                continue;
+            }
             let has_moved = node.moved_at.is_some_and(|moved| self.now.mono.since(moved) < MOVED_US);
             if node.flags.has(NodeFlags::PFAIL) || has_moved {
                 selected.push(key);

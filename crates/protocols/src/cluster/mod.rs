@@ -255,6 +255,7 @@ pub struct Cluster {
     /// Nodes removed by CLUSTER FORGET, each with the time until which gossip must not add it again.
     banned: BTreeMap<NodeId, MonoTime>,
     links: links::Links,
+    absence: failure::Absence,
     election: election::Election,
     manual: manual::ManualFailover,
     failback: failback::Failback,
@@ -367,6 +368,7 @@ impl Cluster {
             importing: BTreeMap::new(),
             banned: BTreeMap::new(),
             links: links::Links::default(),
+            absence: failure::Absence::default(),
             election: election::Election::default(),
             manual: manual::ManualFailover::default(),
             failback: failback::Failback::default(),
@@ -436,6 +438,7 @@ impl Cluster {
         self.alarm = None;
         self.open_links();
         if now.mono >= self.next_cron {
+            self.absence.note_cron(self.next_cron, now.mono);
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_stale_pongs = true;
             // Other nodes regard a replica with offset 0 as loading, so a change is broadcast at once.
