@@ -381,3 +381,56 @@ fn race_for_the_voters(seed: u64) {
 fn rivals_that_race_for_the_voters_lose_no_write() {
     each_of_seeds(60, race_for_the_voters);
 }
+
+#[test]
+fn masters_that_shut_down_before_they_hear_the_winners_still_concede() {
+    let mut scene = Scene::new(Files::Aof);
+    for master in 0..3 {
+        let winner = master + 3;
+        send(&mut scene, winner, "CLUSTER FAILOVER");
+        silence_winner(&mut scene, winner, Silence::StalledDisk);
+    }
+    for master in 0..3 {
+        scene.world.terminate(master);
+    }
+    scene.run(1000);
+    for winner in 3..6 {
+        end_silence(&mut scene, winner);
+    }
+    scene.wait(5000, |world| (0..3).all(|master| world.node(master).is_none()));
+    scene.run(PAUSE_MS);
+    assert!((3..6).all(|winner| serves(&scene.world, winner)));
+    scene.history.assert_nothing_lost(&mut scene.world);
+}
+
+#[test]
+fn a_winner_shows_its_role_only_once_it_is_settled() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, B, Silence::StalledDisk);
+    let clients = ["ROLE", "INFO replication", "CLUSTER NODES"].map(|command| {
+        let client = scene.world.connect(B).expect("the winner runs");
+        scene.world.send(client, format!("{command}\r\n").as_bytes());
+        client
+    });
+    let have_replies =
+        |world: &World| clients.map(|client| world.inboxes.get(&client).is_some_and(|bytes| !bytes.is_empty()));
+    // An operator's longer pause must not hold them afterwards.
+    assert_eq!(scene.ask(B, "CLIENT PAUSE 60000 WRITE"), "+OK");
+    scene.run(1000);
+    assert_eq!(have_replies(&scene.world), [false; 3]);
+    end_silence(&mut scene, B);
+    scene.run(200);
+    assert_eq!(have_replies(&scene.world), [true; 3]);
+}
+
+#[test]
+fn an_unsettled_winner_serves_reads_and_can_be_inspected_after_its_pause() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, B, Silence::Partition);
+    assert_eq!(scene.ask(B, "EXISTS b"), ":1");
+    assert!(scene.ask(A, "ROLE").contains("master"));
+    scene.run(PAUSE_MS);
+    assert!(scene.ask(B, "CLUSTER NODES").contains("myself,master"));
+}

@@ -4,6 +4,7 @@
 use crate::acl::Context;
 use crate::base::log;
 use crate::config::ProtectedFrom;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
@@ -536,10 +537,20 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
     if info.name == "publish" && server.is_voters_hello(argv[1]) {
         return false;
     }
+    // A proxy asks only for the figures of INFO keyspace.
+    if shows_pending_role(server, id) && !client.flags.has(ClientFlags::PROXY_LINK) {
+        return true;
+    }
     if info.name != "exec" {
         return may_replicate(server, info, argv);
     }
     any_queued(server, index, may_replicate)
+}
+
+/// Would this command show a promotion that is not settled yet?
+fn shows_pending_role(server: &Server, id: CommandId) -> bool {
+    let is_pending = server.cluster.as_ref().is_some_and(|cluster| cluster.is_role_pending());
+    is_pending && matches!(&*server.commands.entry(id).full_name, "role" | "info" | "cluster|nodes")
 }
 
 /// Can a command have effects that must be propagated? PUBLISH can, and so can PFCOUNT, which caches its result, though

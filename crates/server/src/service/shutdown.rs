@@ -70,7 +70,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
 
 /// Sets `shutdown_wait` if the shutdown must wait for a failover, for a replica's sync or for lagging replicas.
 fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
-    let has_started_failover = try_start_failover(server, request);
+    let has_started_failover = awaits_running_failover(server) || try_start_failover(server, request);
     if !has_started_failover && !awaits_sync(server, request) {
         if !can_wait(server) {
             return;
@@ -93,6 +93,11 @@ fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
     if hand_over == HandOver::None {
         hold_writes(server);
     }
+}
+
+/// Must the shutdown wait for the result of a graceful failover that was already running?
+fn awaits_running_failover(server: &Server) -> bool {
+    can_wait(server) && server.cluster.as_ref().is_some_and(|cluster| cluster.may_have_to_concede())
 }
 
 /// Starts a failover, if one is wanted and possible, and returns whether it did. In a cluster, only a Russet replica

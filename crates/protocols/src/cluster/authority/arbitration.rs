@@ -129,6 +129,12 @@ impl Cluster {
         self.open_dispute().is_some_and(|dispute| dispute.party == Party::Winner)
     }
 
+    /// Must requests for this node's role wait? A script that sees a new master may stop the former one, whose concession
+    /// is still needed.
+    pub(crate) fn is_role_pending(&self) -> bool {
+        self.is_unsettled_winner() && !self.is_arbitration_overdue()
+    }
+
     /// Has an arbitration outlasted the pause of writes, so that requests must fail?
     pub(in crate::cluster) fn is_arbitration_overdue(&self) -> bool {
         self.authority.arbitration.as_ref().is_some_and(|arbitration| arbitration.paused_until.is_none())
