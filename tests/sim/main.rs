@@ -17,6 +17,7 @@ mod full_cache;
 mod graceful_failover;
 mod handover;
 mod history;
+mod interrupted_shutdown;
 mod member_expiry;
 mod network;
 #[path = "../support/node.rs"]

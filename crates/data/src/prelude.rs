@@ -6,7 +6,7 @@ pub use russet_search::prelude::*;
 use russet_timeseries::{LabelIndex, Labels};
 
 use crate::base::account::{Account, Ledger};
-use crate::base::disk::DiskFile;
+use crate::base::disk::{Disk, DiskFile};
 use crate::base::slot::Slot;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::evict::EvictionPolicy;
@@ -19,6 +19,7 @@ use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::aof::successor::Successor;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::claims::Claims;
+use crate::persistence::last_run::RunFiles;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
@@ -109,6 +110,9 @@ russet_core::workspace_methods! {
     }
     RetentionMethods for Retention {
         fn retain_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
+    }
+    RunFilesMethods for RunFiles {
+        fn mark_stopping(self: &Self, disk: &dyn Disk) -> std::io::Result<()>;
     }
     StateFileMethods for StateFile {
         fn current_call(self: &Self) -> Option<u64>;

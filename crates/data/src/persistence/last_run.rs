@@ -4,7 +4,11 @@
 //!
 //! ```text
 //! <running|replica:<master's id>|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
+//! [stopping]
 //! ```
+//!
+//! The second line is appended when a shutdown begins that must save the data. Release 0.5.0 reads such a record as
+//! that of a completed shutdown.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -15,6 +19,7 @@ use crate::base::sha::hex;
 /// Bytes at the end of a snapshot that identify it. They include an RDB file's checksum.
 const TAIL_BYTES: u64 = 16;
 const RECORD_BYTES_MAX: u64 = 256;
+const STOPPING: &str = "stopping";
 
 /// How the previous process ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +27,8 @@ pub enum LastRun {
     /// The process was shut down, or nothing is known.
     #[default]
     Stopped,
-    /// The process crashed with this replication ID, and left the files that are here now.
+    /// The process crashed with this replication ID, and left the files that are here now. The state `Stopped` means
+    /// that it crashed during a shutdown, before the final save was complete.
     Crashed { replid: String, state: RunState },
     /// The data files are not the ones that the process left.
     FilesReplaced,
@@ -62,10 +68,16 @@ impl RunFiles {
         if disk.open(&self.record).and_then(|file| file.take(RECORD_BYTES_MAX).read_to_string(&mut text)).is_err() {
             return LastRun::Stopped;
         }
-        match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        let mut lines = text.lines();
+        let words: Vec<&str> = lines.next().unwrap_or_default().split_ascii_whitespace().collect();
+        let was_stopping = lines.next() == Some(STOPPING);
+        match words[..] {
             [_, snapshot, _, _] if snapshot != self.fingerprint(disk) => LastRun::FilesReplaced,
             ["stopped", _, bytes, _] if bytes.parse() != Ok(self.incremental_bytes(disk)) => LastRun::FilesReplaced,
-            ["running", _, _, replid] => LastRun::Crashed { replid: replid.to_owned(), state: RunState::Running },
+            ["running", _, _, replid] => {
+                let state = if was_stopping { RunState::Stopped } else { RunState::Running };
+                LastRun::Crashed { replid: replid.to_owned(), state }
+            }
             [state, _, _, replid] if let Some(id) = state.strip_prefix("replica:") => {
                 LastRun::Crashed { replid: replid.to_owned(), state: RunState::Replica(id.to_owned()) }
             }
@@ -92,6 +104,14 @@ impl RunFiles {
         if write().is_err() {
             let _ = (disk.remove(&self.record), disk.remove(&temp));
         }
+    }
+
+    /// Adds to the record that a shutdown has begun. This may run after the record of the completed shutdown was
+    /// written, whose meaning it does not change.
+    pub(crate) fn mark_stopping(&self, disk: &dyn Disk) -> io::Result<()> {
+        let file = disk.open_append(&self.record)?;
+        append_all(&*file, format!("{STOPPING}\n").as_bytes())?;
+        file.sync()
     }
 
     fn fingerprint(&self, disk: &dyn Disk) -> String {
@@ -128,6 +148,15 @@ mod tests {
         for state in states {
             assert!(matches!(files.read(&state), LastRun::Crashed { .. }));
         }
+    }
+
+    #[test]
+    fn a_late_mark_does_not_turn_a_completed_shutdown_into_a_crash() {
+        let disk = MemoryDisk::default();
+        let files = RunFiles { record: "record".into(), snapshot: "base".into(), incremental: Vec::new() };
+        files.write(&disk, RunState::Stopped, "id");
+        files.mark_stopping(&disk).expect("a writable record");
+        assert_eq!(files.read(&disk), LastRun::Stopped);
     }
 
     #[test]

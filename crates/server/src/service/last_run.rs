@@ -11,6 +11,7 @@ use crate::persistence::Persistence;
 use crate::persistence::aof::Aof;
 use crate::persistence::last_run::{LastRun, RunFiles, RunState};
 use crate::persistence::state::Purpose;
+use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::Server;
 
@@ -75,6 +76,31 @@ fn run_state(persistence: &Persistence, config: &Config, cluster: &Cluster) -> R
     match &persistence.recorded_run {
         Some((_, state, ..)) if cluster.promoted_early_at().is_some_and(is_unsaved) => state.clone(),
         _ => RunState::Running,
+    }
+}
+
+/// Records in the background that a shutdown has begun whose RDB file is still to be saved. If the process is killed
+/// before that, its old file must not pass for a restored backup.
+pub(super) fn note_unsaved_shutdown(server: &mut Server) {
+    // Until this process has a record of its own, the file describes the previous one.
+    let Some((files, ..)) = server.persistence.recorded_run.clone() else { return };
+    // An AOF does not depend on the final save.
+    if server.config.appendonly {
+        return;
+    }
+    let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) else { return };
+    let disk = server.host.disk();
+    queue.push(move || {
+        // A failure only disables the detection.
+        let _ = files.mark_stopping(&*disk);
+    });
+}
+
+/// Removes what `note_unsaved_shutdown` has recorded.
+pub(super) fn note_cancelled_shutdown(persistence: &mut Persistence) {
+    // No history has the empty ID, so `cron` writes the record again.
+    if let Some((_, _, replid, ..)) = &mut persistence.recorded_run {
+        replid.clear();
     }
 }
 

@@ -35,7 +35,7 @@ use crate::service::sync_replication::SyncContext;
 use super::aof::rewrite;
 use super::cluster::durability;
 use super::replication::{full_sync, master};
-use super::{aof, commit, snapshot, snapshot_queue, sync_replication};
+use super::{aof, commit, last_run, snapshot, snapshot_queue, sync_replication};
 
 /// The reply to SHUTDOWN if the server does not shut down.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -56,6 +56,10 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     }
     let must_wait = !request.now && server.shutdown_wait.is_some();
     if must_wait {
+        // A supervisor may kill the process during this wait already.
+        if wants_final_save(server, request) {
+            last_run::note_unsaved_shutdown(server);
+        }
         if let Some(index) = index {
             // Block the client until the shutdown completes or fails.
             wait_for_end(&mut server.clients, index);
@@ -297,6 +301,7 @@ pub fn abort(server: &mut Server) -> bool {
 /// Cancels the shutdown: the clients that requested it get an error, and the shutdown's write pause ends.
 fn cancel_shutdown(server: &mut Server) {
     server.shutdown_wait = None;
+    last_run::note_cancelled_shutdown(&mut server.persistence);
     // A background thread may answer other servers' pings again.
     server.host.set_ending(false);
     server.host.accept_clients(&server.config);
@@ -436,6 +441,7 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     let mut has_saved = false;
     if wants_final_save(server, request) {
         log::notice("Saving the final RDB snapshot before exiting.");
+        last_run::note_unsaved_shutdown(server);
         let result = snapshot_queue::save_now(server);
         has_saved = result.is_ok();
         let is_file_taken = matches!(result, Err(snapshot::SaveRefusal::Taken(_)));
@@ -464,7 +470,7 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     aof::request_end_offset(&mut PersistenceContext::of(server));
     aof::wait_for_background(server);
     // The data files are final now. Record the shutdown, and which files hold the data, for the next start.
-    super::last_run::note_shutdown(server);
+    last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
 }

@@ -20,7 +20,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::persistence::last_run::LastRun;
+use crate::persistence::last_run::{LastRun, RunState};
 use crate::persistence::load::Head;
 use crate::persistence::rdb::load::LoadError;
 use crate::replication::Replication;
@@ -88,7 +88,7 @@ pub fn check_psync(
 /// Whether a replica at `offset` of the history `replid` has everything that this master loaded after a crash, and
 /// more.
 fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
-    let LastRun::Crashed { replid: last_replid, .. } = &cx.persistence.last_run else { return false };
+    let LastRun::Crashed { replid: last_replid, state } = &cx.persistence.last_run else { return false };
     let Some(offset) = offset else { return false };
     // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
     let is_beyond_loaded_data = offset.0 as i64 >= cx.replication.second_repl_offset;
@@ -103,8 +103,9 @@ fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: O
     let is_rdb_from_before_rename = *last_replid != cx.replication.replid2 && !cx.config.appendonly;
     // With `follows_planned_stop`, the replica has restarted too or saw this master shut down, so the older data may be
     // a deliberately restored backup. A backup of the whole directory looks like a crash, but its RDB file was normally
-    // saved for that backup, and so has the latest ID.
-    if offers.follows_planned_stop && !is_rdb_from_before_rename {
+    // saved for that backup, and so has the latest ID. Neither does such a backup show an interrupted shutdown.
+    let is_shutdown_unfinished = *state == RunState::Stopped;
+    if offers.follows_planned_stop && !is_rdb_from_before_rename && !is_shutdown_unfinished {
         return false;
     }
     if replid == cx.replication.replid2 {
