@@ -227,9 +227,95 @@ fn a_failback_that_fails_pauses_writes_once_for_less_than_three_seconds() {
         if scene.world.node(A).is_none() {
             scene.world.start(A);
         }
-        assert!(!fails_back(&mut scene), "{name}");
-        scene.assert_nothing_lost_and_master_is(B);
+        // A killed node has now been away for longer than the window.
+        let is_repeated = name != "a kill";
+        assert_eq!(fails_back(&mut scene), is_repeated, "{name}");
+        scene.assert_nothing_lost_and_master_is(if is_repeated { A } else { B });
     }
+}
+
+#[test]
+fn a_failback_survives_a_restart_of_the_whole_cluster() {
+    let mut scene = Scene::new(Files::Aof);
+    scene.terminate(&[A]);
+    scene.terminate(&[1, 2, B, 4, 5]);
+    // This is longer than the window and the expiry, which count only while the stand-in runs.
+    scene.world.run_for(700_000);
+    for node in 0..6 {
+        scene.world.start(node);
+    }
+    assert!(fails_back(&mut scene));
+    scene.assert_nothing_lost_and_master_is(A);
+    assert!(!has_stored_failback(&scene));
+}
+
+fn has_stored_failback(scene: &Scene) -> bool {
+    String::from_utf8_lossy(&scene.file(B, "nodes.conf")).contains("failbackTo")
+}
+
+#[test]
+fn a_cancelled_failback_does_not_return_after_a_restart() {
+    for command in ["CLUSTER FAILOVER FORCE", "CONFIG SET cluster-failback no"] {
+        let mut scene = before_failback();
+        assert!(has_stored_failback(&scene));
+        assert_eq!(scene.ask(B, command), "+OK");
+        scene.run(300);
+        restart(&mut scene, &[0, 1, 2, 3, 4, 5]);
+        assert!(!fails_back(&mut scene), "{command}");
+    }
+}
+
+/// Runs for this time, and returns the seconds at which the stand-in paused its writes.
+fn pauses_within(scene: &mut Scene, ms: u64) -> Vec<u64> {
+    let mut times = Vec::new();
+    let mut was_paused = false;
+    scene.world.run_until(ms, |world| {
+        let is_paused = world.cluster(B).unwrap().is_failing_over();
+        if is_paused && !was_paused {
+            times.push(world.now_us / 1_000_000);
+        }
+        was_paused = is_paused;
+        false
+    });
+    times
+}
+
+#[test]
+fn a_failback_is_attempted_three_times_on_a_disk_that_stays_slow() {
+    let mut scene = before_failback();
+    scene.world.hold_job(A, Some("nodes-conf"));
+    let pauses = pauses_within(&mut scene, 560_000);
+    let [first, second, third] = pauses[..] else { panic!("writes paused at {pauses:?}") };
+    assert!((20..30).contains(&(second - first)) && (240..250).contains(&(third - second)), "{pauses:?}");
+    assert!(serves(&scene.world, B) && !has_stored_failback(&scene));
+}
+
+#[test]
+fn the_failed_attempts_of_a_failback_are_counted_across_a_restart() {
+    let mut scene = before_failback();
+    scene.world.hold_job(A, Some("nodes-conf"));
+    assert_eq!(pauses_within(&mut scene, 60_000).len(), 2);
+    scene.world.hold_job(A, None);
+    restart(&mut scene, &[0, 1, 2, 3, 4, 5]);
+    scene.world.hold_job(A, Some("nodes-conf"));
+    assert_eq!(pauses_within(&mut scene, 300_000).len(), 1);
+    assert!(!has_stored_failback(&scene));
+}
+
+#[test]
+fn a_failback_waits_while_other_shards_move_slots() {
+    let mut scene = before_failback();
+    let [source, target] = [1, 2].map(|node| scene.ask(node, "CLUSTER MYID"));
+    // Only the first slot raises the target's epoch.
+    for slot in 6000..6030 {
+        assert_eq!(scene.ask(2, &format!("CLUSTER SETSLOT {slot} IMPORTING {source}")), "+OK");
+        for node in [2, 1] {
+            assert_eq!(scene.ask(node, &format!("CLUSTER SETSLOT {slot} NODE {target}")), "+OK");
+        }
+        scene.run(1000);
+        assert!(serves(&scene.world, B), "slot {slot}");
+    }
+    assert!(fails_back(&mut scene));
 }
 
 #[test]

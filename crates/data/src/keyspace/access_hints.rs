@@ -132,7 +132,7 @@ struct Hint<'a> {
 
 impl AccessScan {
     /// Have the bits of all keys been sent at least once?
-    pub fn has_sent_all(&self) -> bool {
+    fn has_sent_all(&self) -> bool {
         self.previous.is_some()
     }
 

@@ -398,6 +398,7 @@ impl Cluster {
             if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
                 // The operator wants this node as the master, so it must not return the role to the former master.
                 self.cancel_failback();
+                self.finish_call();
                 return Ok(());
             }
             return Err(CommandError::err("You should send CLUSTER FAILOVER to a replica"));

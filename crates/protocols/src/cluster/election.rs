@@ -332,16 +332,14 @@ impl Cluster {
         let former = self.master_node().map(Node::shown_with_address).unwrap_or_default();
         log::notice(&format!("Failover election won: I'm the new master. Replacing {former}."));
         log::notice(&format!("configEpoch set to {epoch} after successful failover"));
-        // The promotion resets the election and the master, so these are read first.
+        // The promotion resets the election and the master, and writes nodes.conf, so it comes last.
         let is_early = self.election.is_early() || self.is_master_shutting_down();
-        let departure = self.departure();
-        let master = self.nodes.myself().master;
-        self.take_over(epoch);
-        if let Some(master) = master
-            && let Some(departure) = departure
+        if let Some(master) = self.nodes.myself().master
+            && let Some(departure) = self.departure()
         {
             self.stand_in_for(master, departure);
         }
+        self.take_over(epoch);
         self.election.won_early_at = is_early.then_some(self.now.mono);
     }
 

@@ -1,15 +1,15 @@
 //! Failback: a replica that replaced its master before the node timeout returns the role, so that a restart leaves the
 //! masters where they were.
 //!
-//! Only this *stand-in* remembers the former master. It forgets that node when its own role changes, after `EXPIRY_US`,
-//! and once the node has been silent for so long that Redis would have replaced it too. Otherwise it asks the node to
-//! start a manual failover with short timeouts. Deliberately absent: the state of replication and of slot migrations,
-//! which the server reports to `step_failback`.
+//! Only this *stand-in* remembers the former master, in nodes.conf. It forgets that node when its own role changes, after
+//! `EXPIRY_US`, and once the node has been silent for so long that Redis would have replaced it too. Both periods begin
+//! again when the stand-in restarts. Otherwise it asks the node to start a manual failover with short timeouts.
+//! Deliberately absent: the state of replication and of slot migrations, which the server reports to `step_failback`.
 //!
 //! ```text
-//! stand-in ── the former master is ready ──> quiet period ── it ends ──> MFSTART is sent ──> writes pause, only once
-//!     ^                                           │                             │
-//!     └── an election, a transfer or a restart ───┴──── the request is ignored ─┘
+//! stand-in ── the former master is ready ──> quiet period ── it ends ──> MFSTART is sent ──> writes pause
+//!     ^                                           │                             │                 │
+//!     └── a change in the cluster, or a transfer ─┴──── the request is ignored ─┴─── it fails ────┘
 //! ```
 //!
 //! The message `KEEP` means "keep the master's role if you have it, or get it from me". A node sends it:
@@ -18,10 +18,12 @@
 //! - to its successor at `SHUTDOWN FAILOVER`;
 //! - in reply to a stand-in's message, if `cluster-failback` is disabled here.
 
-use super::Cluster;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use super::failure::can_take_over;
-use super::node::{MYSELF, Node, NodeId, NodeKey};
+use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, RunId, StatusFlags};
+use super::{Cluster, SaveNeed};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
@@ -30,7 +32,7 @@ pub(super) const KEEP: [u8; 8] = *b"russetKP";
 const KEEP_INTERVAL_US: u64 = 1_000_000;
 /// How long a `KEEP` from a master counts. This covers a master that restarts and then yields.
 const KEEP_VALID_US: u64 = 15_000_000;
-/// How long the former master must have been in sync, and the cluster without an election or a migration.
+/// How long the former master must have been in sync, and the cluster without a change of its slots or members.
 const QUIET_US: u64 = 10_000_000;
 /// A random addition to `QUIET_US`, so that the failbacks of several shards do not split the votes.
 const JITTER_US: u64 = 2_000_000;
@@ -40,6 +42,8 @@ const SPREAD_WAIT_US: u64 = 60_000_000;
 const CRASH_LOOP_US: u64 = 600_000_000;
 /// A failback that has not begun this long after the promotion is abandoned.
 const EXPIRY_US: u64 = 600_000_000;
+/// The delays after the first and the second failed attempt. The third attempt is the last.
+const RETRY_DELAYS_US: [u64; 2] = [20_000_000, 240_000_000];
 /// The candidate of a failback aborts it after this time. No operator has asked for the pause, so it must be short.
 pub(super) const CANDIDATE_TIMEOUT_US: u64 = 1_500_000;
 /// The stand-in starts to revoke a failback after this time, which leaves a second of three for the arbitration.
@@ -51,8 +55,7 @@ pub struct FailbackFacts {
     pub is_enabled: bool,
     /// The value of `cluster-failback-window`.
     pub window_ms: u32,
-    /// True if the target replicates this node and has its access hints, and no migration, restore or pause is in
-    /// progress here.
+    /// True if the target replicates this node, and no migration, restore or pause is in progress here.
     pub is_target_ready: bool,
     /// True if this node is sending a snapshot, which a change of its role would abort.
     pub is_transferring: bool,
@@ -82,15 +85,44 @@ pub(super) struct Failback {
     last_crash: Option<MasterEvent>,
 }
 
+/// The part of a pending failback that nodes.conf holds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StoredFailback {
+    pub(super) former_master: NodeKey,
+    /// How often the stand-in has paused writes for this failback.
+    pub(super) attempts: usize,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct FormerMaster {
     key: NodeKey,
+    attempts: usize,
+    next_attempt_at: MonoTime,
     quiet: Option<QuietPeriod>,
     /// When `KEEP` is sent to the node again.
     next_keep: MonoTime,
-    replaced_at: MonoTime,
+    expires_at: MonoTime,
     /// Has the node been asked to take over?
     is_asked: bool,
+}
+
+impl FormerMaster {
+    /// None if the attempts are used up.
+    fn new(stored: StoredFailback, now: MonoTime) -> Option<FormerMaster> {
+        let delay_us = match stored.attempts {
+            0 => 0,
+            attempts => *RETRY_DELAYS_US.get(attempts - 1)?,
+        };
+        Some(FormerMaster {
+            key: stored.former_master,
+            attempts: stored.attempts,
+            next_attempt_at: now.plus_us(delay_us),
+            quiet: None,
+            next_keep: now,
+            expires_at: now.plus_us(EXPIRY_US),
+            is_asked: false,
+        })
+    }
 }
 
 /// A time without changes in the cluster, which must pass before the failback.
@@ -98,6 +130,8 @@ struct FormerMaster {
 struct QuietPeriod {
     /// The current epoch at the start of the period.
     epoch: u64,
+    /// The `layout_hash` at the start of the period.
+    layout: u64,
     /// The former master's process at the start of the period.
     run: Option<RunId>,
     ends_at: MonoTime,
@@ -114,6 +148,18 @@ impl Cluster {
     /// The node to which this master is going to return its role.
     pub(crate) fn failback_target(&self) -> Option<NodeId> {
         Some(self.nodes.get(self.failback.former?.key)?.id)
+    }
+
+    pub(super) fn stored_failback(&self) -> Option<StoredFailback> {
+        let former = self.failback.former?;
+        Some(StoredFailback { former_master: former.key, attempts: former.attempts })
+    }
+
+    /// Continues the failback that nodes.conf records.
+    pub(super) fn restore_failback(&mut self, stored: StoredFailback) {
+        if self.nodes.myself().is_voter() && stored.former_master != MYSELF {
+            self.failback.former = FormerMaster::new(stored, self.now.mono);
+        }
     }
 
     /// Was this node's latest promotion or demotion caused by a restart or a failback? Redis changes roles only at an
@@ -158,7 +204,7 @@ impl Cluster {
         let window_us = self.settings.contact_timeout_us().max(u64::from(window_ms) * 1000);
         let why = if self.now.mono.since(node.data_received) > window_us {
             format!("it has been away for more than {} ms (see cluster-failback-window)", window_us / 1000)
-        } else if self.now.mono.since(former.replaced_at) > EXPIRY_US {
+        } else if self.now.mono > former.expires_at {
             "the failback could not start within ten minutes".to_owned()
         } else {
             return;
@@ -175,12 +221,23 @@ impl Cluster {
         }
         let epoch = self.current_epoch;
         let run = node.process.status.run;
-        // An election or a restart of the former master begins a new quiet period.
-        if former.quiet.is_some_and(|period| period.epoch == epoch && period.run == run) {
+        let layout = self.layout_hash();
+        // An election, a change of slots or members, or a restart of the former master begins a new quiet period.
+        if former.quiet.is_some_and(|period| period.epoch == epoch && period.layout == layout && period.run == run) {
             return former.quiet;
         }
-        let duration_us = QUIET_US + self.rng.below(JITTER_US);
-        Some(QuietPeriod { epoch, run, ends_at: self.now.mono.plus_us(duration_us) })
+        let earliest_end = self.now.mono.plus_us(QUIET_US).max(former.next_attempt_at);
+        Some(QuietPeriod { epoch, layout, run, ends_at: earliest_end.plus_us(self.rng.below(JITTER_US)) })
+    }
+
+    /// A hash of the members with their masters and slot counts. Most changes of these raise no epoch.
+    fn layout_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for (_, node) in self.nodes.iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE)) {
+            let master = node.master.and_then(|key| self.nodes.get(key));
+            (node.id.as_bytes(), master.map(|master| master.id.as_bytes()), node.slot_count).hash(&mut hasher);
+        }
+        hasher.finish()
     }
 
     /// After the quiet period, asks the former master to take over as soon as it is in sync. A failback that would
@@ -209,10 +266,21 @@ impl Cluster {
         let is_failback = is_asked && !self.readiness.is_shutting_down;
         self.failback.has_paused = is_failback;
         if is_failback {
-            // A failback pauses writes only once, whatever its outcome.
-            self.cancel_failback();
+            self.count_attempt();
         }
         is_failback
+    }
+
+    /// Plans the next attempt, in case the current one fails. Without an arbitration, a failure costs the full pause, so
+    /// there is only one attempt.
+    fn count_attempt(&mut self) {
+        let Some(former) = self.failback.former else { return };
+        self.cancel_failback();
+        if self.can_arbitrate_with(former.key) {
+            let stored = StoredFailback { former_master: former.key, attempts: former.attempts + 1 };
+            let next = FormerMaster::new(stored, self.now.mono);
+            self.failback.former = next.map(|next| FormerMaster { expires_at: former.expires_at, ..next });
+        }
     }
 
     /// Records why this master becomes a replica, and ends its time as a stand-in.
@@ -225,11 +293,10 @@ impl Cluster {
         self.cancel_failback();
     }
 
-    /// Makes this node, which has just replaced `master` before the node timeout, its stand-in. There is no failback if
+    /// Makes this node, which is replacing `master` before the node timeout, its stand-in. There is no failback if
     /// that master has recently sent `KEEP`, or is in a crash loop.
     pub(super) fn stand_in_for(&mut self, master: NodeKey, departure: Departure) {
         let now = self.now.mono;
-        debug_assert!(self.nodes.myself().is_master(), "only a master stands in");
         let is_within = |event: MasterEvent, window_us: u64| event.master == master && now.since(event.at) < window_us;
         let keep = self.failback.keep.take();
         if keep.is_some_and(|keep| is_within(keep, KEEP_VALID_US)) {
@@ -243,12 +310,13 @@ impl Cluster {
                 return;
             }
         }
-        self.failback.former =
-            Some(FormerMaster { key: master, quiet: None, next_keep: now, replaced_at: now, is_asked: false });
+        self.failback.former = FormerMaster::new(StoredFailback { former_master: master, attempts: 0 }, now);
     }
 
     pub(super) fn cancel_failback(&mut self) {
-        self.failback.former = None;
+        if self.failback.former.take().is_some() {
+            self.save_later(SaveNeed::Lazy);
+        }
     }
 
     pub(super) fn is_failback_target(&self, key: NodeKey) -> bool {

@@ -333,6 +333,9 @@ impl Cluster {
         if let Some(dispute) = file.dispute {
             cluster.restore_dispute(dispute);
         }
+        if let Some(failback) = file.failback {
+            cluster.restore_failback(failback);
+        }
         // The server loads its files next, so this node must already count as loading when its initial state is
         // computed.
         cluster.readiness.is_loading_files = true;

@@ -8,12 +8,14 @@
 //! ```
 //!
 //! Until a graceful failover is settled, the last line also has `failoverTo <id>` on the former master, and
-//! `failoverFrom <id>` on the winner. Other servers skip these variables.
+//! `failoverFrom <id>` on the winner. A master that is going to return its role has `failbackTo <id>` and
+//! `failbackAttempts <count>`. Other servers and earlier releases skip the variables that they do not know.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use super::authority::{Dispute, Party};
+use super::failback::StoredFailback;
 use super::node::{Address, FLAG_NAMES, MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 use super::{ClientTransport, Cluster};
 use crate::base::number::parse_leading_integer;
@@ -44,6 +46,7 @@ pub(super) struct File {
     pub(super) current_epoch: u64,
     pub(super) last_vote_epoch: u64,
     pub(super) dispute: Option<Dispute>,
+    pub(super) failback: Option<StoredFailback>,
 }
 
 /// A node's line, split into fields but not fully parsed.
@@ -66,6 +69,8 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
     let mut last_vote_epoch = 0;
     let mut failover_to = None;
     let mut failover_from = None;
+    let mut failback_to = None;
+    let mut failback_attempts = 0;
     for (index, line) in text.lines().enumerate() {
         // A crash can leave NUL bytes at the end of the file.
         let line = line.split('\0').next().unwrap_or_default();
@@ -80,6 +85,8 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
                         ["lastVoteEpoch", value] => last_vote_epoch = parse_or_zero(value),
                         ["failoverTo", id] => failover_to = NodeId::parse(id.as_bytes()),
                         ["failoverFrom", id] => failover_from = NodeId::parse(id.as_bytes()),
+                        ["failbackTo", id] => failback_to = NodeId::parse(id.as_bytes()),
+                        ["failbackAttempts", value] => failback_attempts = parse_or_zero(value),
                         ["currentEpoch" | "lastVoteEpoch"] => return Err(fault("non-numeric variable")),
                         _ => {}
                     }
@@ -107,7 +114,9 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
     let party = if failover_from.is_some() { Party::Winner } else { Party::FormerMaster };
     let rival = failover_from.or(failover_to).and_then(|id| nodes.find(&id));
     let dispute = rival.map(|rival| Dispute { party, rival });
-    let mut file = File { nodes, migrating, importing, current_epoch, last_vote_epoch, dispute };
+    let former_master = failback_to.and_then(|id| nodes.find(&id));
+    let failback = former_master.map(|former_master| StoredFailback { former_master, attempts: failback_attempts });
+    let mut file = File { nodes, migrating, importing, current_epoch, last_vote_epoch, dispute, failback };
     for line in &lines {
         set_master_and_slots(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
@@ -297,6 +306,11 @@ impl Cluster {
                 Party::Winner => "failoverFrom",
             };
             let _ = write!(text, " {name} {}", rival.id);
+        }
+        if let Some(failback) = self.stored_failback()
+            && let Some(former_master) = self.nodes.get(failback.former_master)
+        {
+            let _ = write!(text, " failbackTo {} failbackAttempts {}", former_master.id, failback.attempts);
         }
         text.push('\n');
         text

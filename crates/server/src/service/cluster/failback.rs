@@ -5,7 +5,6 @@ use russet_protocols::internal::FailbackFacts;
 use crate::prelude::*;
 use crate::replication::replicas::Replica;
 use crate::server::Server;
-use crate::service::replication::access_hints;
 use crate::service::sync_replication::master::is_successor;
 
 /// The client name by which `russet cluster restore` postpones a failback.
@@ -24,13 +23,12 @@ pub fn failback_facts(server: &Server) -> FailbackFacts {
     }
 }
 
-/// Does the target of a failback replicate this master, and have its access hints?
+/// Does the target of a failback replicate this master? Its access hints get only the quiet period to arrive.
 fn is_target_synced(server: &Server) -> bool {
     let Some(target) = server.cluster.as_ref().and_then(|cluster| cluster.failback_target()) else { return false };
-    server.replication.replicas.iter().any(|(id, replica)| {
+    server.replication.replicas.iter().any(|(_, replica)| {
         replica.node_id == target.as_bytes()
             && replica.is_online()
-            && access_hints::have_arrived(server, id, replica)
             && (!server.has_in_sync_set() || is_successor(server.sync_replication.as_deref(), replica, server.now.mono))
     })
 }

@@ -81,14 +81,6 @@ pub fn handle_ack(server: &mut Server, link: ClientId) {
     }
 }
 
-/// Whether the replica with this client ID has been sent the access bits of all keys. Also true if it is to get none.
-pub fn have_arrived(server: &Server, id: u64, replica: &Replica) -> bool {
-    if !is_wanted(server) || !takes_hints(replica) {
-        return true;
-    }
-    server.ext().access_feeds.get(&id).is_some_and(|feed| feed.scan.has_sent_all())
-}
-
 /// Applies a batch that this replica has received on `link`.
 pub(super) fn receive(server: &mut Server, link: LinkId, batch: &[u8]) {
     server.keyspace.now = server.now.unix();
