@@ -447,6 +447,11 @@ impl World {
         self.machines[index].is_frozen = true;
     }
 
+    /// Resumes one frozen node.
+    pub fn thaw(&mut self, index: usize) {
+        self.machines[index].is_frozen = false;
+    }
+
     /// Runs the watchers after this time, even if nothing else happens.
     pub fn set_alarm(&mut self, us: u64) {
         self.after(us, Event::Alarm);

@@ -140,6 +140,25 @@ impl Deployment {
         Ok(recovered_us)
     }
 
+    /// Checks that no shard has lost an acknowledged write.
+    pub fn check_nothing_lost(&mut self) -> Result<(), String> {
+        for shard in 0..self.topology.shard_count() {
+            self.history.check_writes(&mut self.world, shard, |_| true)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the two nodes of each of a cluster's shards are still a master and its replica.
+    pub fn check_shards(&mut self) -> Result<(), String> {
+        for shard in 0..3 {
+            let mut replid = |node| self.world.node(node).map(|node| node.server.replication.replid.clone());
+            if replid(shard) != replid(shard + 3) {
+                return Err(self.failure(&format!("shard {shard} has lost its replica")));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the reason for a failure. If the log is shown, it also prints each node's view.
     pub fn failure(&mut self, why: &str) -> String {
         if environment::flag("RUSSET_SIM_LOG") {

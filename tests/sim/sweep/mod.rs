@@ -1,18 +1,22 @@
-//! Enumerates faults: every partition of a deployment (`partitions`), and every step of a procedure (`steps`). Each
-//! case checks progress while its fault lasts (`progress`), and safety after it. Overlapping faults are left to the
-//! random episodes.
+//! Enumerates faults: every partition of a deployment (`partitions`), every step of a procedure (`steps`), the same
+//! fault or failover on several nodes (`shared_faults`, `joint_failovers`), and the changes that a node can miss
+//! (`absences`). The cases check progress while a fault lasts (`progress`), and safety after it. Different faults that
+//! overlap are left to the random episodes.
 //!
 //! `cargo test` runs a seeded sample. `scripts/sweep` runs all cases, and sets these variables:
 //! - `RUSSET_SWEEP_ONE_IN=N` runs one case in N.
 //! - `RUSSET_SWEEP_CASE=TEXT` runs only the cases whose names contain the text.
 //! - `RUSSET_SWEEP_LIST=1` prints the names instead of running the cases.
 
+mod absences;
 mod cuts;
 mod deployment;
+mod joint_failovers;
 mod partitions;
 mod procedures;
 mod progress;
 mod redis_event_loop;
+mod shared_faults;
 mod steps;
 
 use std::fmt::Display;
