@@ -434,3 +434,27 @@ fn an_unsettled_winner_serves_reads_and_can_be_inspected_after_its_pause() {
     scene.run(PAUSE_MS);
     assert!(scene.ask(B, "CLUSTER NODES").contains("myself,master"));
 }
+
+#[test]
+fn the_end_of_another_pause_admits_no_write_during_a_failover() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    silence_winner(&mut scene, B, Silence::StalledDisk);
+    let client = scene.world.connect(A).expect("the master runs");
+    scene.world.send(client, b"CLIENT PAUSE 60000 WRITE\r\nCLIENT UNPAUSE\r\nINCR {b}count\r\n");
+    scene.run(200);
+    assert_eq!(String::from_utf8_lossy(&scene.world.inboxes[&client]), "+OK\r\n+OK\r\n");
+}
+
+#[test]
+fn a_shutdown_starts_its_own_failover_if_the_running_one_fails() {
+    let mut scene = Scene::of(Setup { replicas: 2, ..Setup::of(Files::Aof) }, 1);
+    scene.world.hold_job(B, Some("nodes-conf"));
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    scene.run(200);
+    scene.world.terminate(A);
+    scene.run(1000);
+    scene.world.kill(B);
+    scene.wait(PAUSE_MS, |world| !is_master(world, A));
+    assert!(is_master(&scene.world, SIBLING), "the sibling has taken over before the exit");
+}

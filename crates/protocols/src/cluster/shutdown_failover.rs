@@ -114,6 +114,11 @@ impl Cluster {
             log::notice("Graceful failover completed.");
             return;
         }
+        // A failover that was running before the shutdown is not aborted. It may have its votes already.
+        if failover.last.is_none() && self.may_have_to_concede() {
+            self.manual.shutdown_failover = Some(failover);
+            return;
+        }
         let has_answers = self.has_majority_answered(failover.began);
         let are_answers_overdue = !has_answers && self.now.mono.since(failover.began) >= ANSWER_US;
         if !self.has_linked_majority() || are_answers_overdue {

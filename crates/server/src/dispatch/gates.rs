@@ -520,7 +520,8 @@ pub(super) fn only_subscriptions(client: &Client, name: &str) -> Option<CommandE
 
 /// Does CLIENT PAUSE hold this request back?
 fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
-    if server.pause.until.is_none_or(|until| server.now.mono >= until) {
+    let pause = server.pause.at(server.now.mono);
+    if pause.until.is_none() {
         return false;
     }
     let info = server.commands.entry(id).info();
@@ -530,7 +531,7 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
     if client.flags.has(ClientFlags::REPLICA) || in_multi && info.name != "exec" {
         return false;
     }
-    if !server.pause.writes_only {
+    if !pause.writes_only {
         // A pause of all commands cannot be lifted early, because it blocks CLIENT UNPAUSE too.
         return true;
     }

@@ -183,7 +183,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let policy = eviction_policy(server);
     // Evictions are replicated, and the replication offset must not advance while clients are paused. Cron evicts
     // afterwards. The exception is a process so near its memory limit that the data's limit was lowered (`is_capped`).
-    let is_paused = server.pause.until.is_some_and(|until| server.now.mono < until);
+    let is_paused = server.pause.until.is_some() && server.pause.at(server.now.mono).until.is_some();
     if is_paused && policy.is_some() && !server.memory.pressure.is_capped() {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
         return Room::Coming;

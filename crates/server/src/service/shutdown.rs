@@ -74,7 +74,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
 
 /// Sets `shutdown_wait` if the shutdown must wait for a failover, for a replica's sync or for lagging replicas.
 fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
-    let has_started_failover = awaits_running_failover(server) || try_start_failover(server, request);
+    let has_started_failover = try_start_failover(server, request) || awaits_running_failover(server);
     if !has_started_failover && !awaits_sync(server, request) {
         if !can_wait(server) {
             return;

@@ -45,6 +45,13 @@ impl Pause {
         }
     }
 
+    /// The pause that is in force at this time. `until` alone does not show that, because it is also reached when one
+    /// of several causes ends.
+    pub(crate) fn at(mut self, now: MonoTime) -> Pause {
+        self.follow(now);
+        self
+    }
+
     /// The effective cause of the pause, as INFO names it.
     pub fn reason(&self, now: MonoTime) -> &'static str {
         let active = |at: &usize| self.causes[*at].is_some_and(|(until, _)| until > now);
