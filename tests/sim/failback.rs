@@ -265,6 +265,20 @@ fn a_cancelled_failback_does_not_return_after_a_restart() {
     }
 }
 
+#[test]
+fn a_takeover_by_the_stand_in_cancels_the_further_attempts() {
+    let mut scene = before_failback();
+    scene.run(5000);
+    assert!(crate::run_closely_until(&mut scene.world, |world| world.cluster(B).unwrap().is_failing_over()));
+    for node in [A, 1, 2] {
+        scene.world.pause(node, 6000);
+    }
+    scene.run(3000);
+    assert_eq!(scene.ask(B, "CLUSTER FAILOVER TAKEOVER"), "+OK");
+    scene.run(FAILBACK_MS);
+    assert!(!fails_back(&mut scene));
+}
+
 /// Runs for this time, and returns the seconds at which the stand-in paused its writes.
 fn pauses_within(scene: &mut Scene, ms: u64) -> Vec<u64> {
     let mut times = Vec::new();

@@ -380,6 +380,7 @@ impl Cluster {
         self.now = now;
         // During an arbitration, this master waits for the others to decide the outcome of a graceful failover.
         if how == Failover::Takeover && self.is_arbitrating() {
+            self.cancel_failback();
             self.overrule_arbitration();
             self.finish_call();
             return Ok(());
