@@ -9,6 +9,11 @@ fn config_epoch(world: &World, node: usize) -> u64 {
     world.cluster(node).expect("the node runs").nodes().myself().config_epoch
 }
 
+fn may_claim(scene: &mut Scene) -> bool {
+    let server = &scene.world.node(A).expect("the master runs").server;
+    server.cluster.as_ref().expect("a cluster").is_up_to_date(server.now)
+}
+
 /// Cuts off the master that must resolve a collision, and gives it the epoch of another master. Returns the two.
 fn collide_in_partition(scene: &mut Scene) -> [usize; 2] {
     let mut masters = [0, 1];
@@ -60,10 +65,6 @@ fn a_master_that_was_not_replaced_resolves_its_collision_after_the_partition() {
 
 #[test]
 fn a_master_serves_reads_but_claims_no_slots_while_its_candidate_may_win() {
-    let may_claim = |scene: &mut Scene| {
-        let server = &scene.world.node(A).expect("the master runs").server;
-        server.cluster.as_ref().expect("a cluster").is_up_to_date(server.now)
-    };
     let mut scene = Scene::new(Files::Aof);
     assert!(may_claim(&mut scene));
     scene.world.hold_job(B, Some("nodes-conf"));
@@ -74,4 +75,26 @@ fn a_master_serves_reads_but_claims_no_slots_while_its_candidate_may_win() {
     assert_eq!(scene.ask(A, "EXISTS b"), ":1");
     scene.run(10_000);
     assert!(may_claim(&mut scene), "the failover has timed out");
+}
+
+#[test]
+fn pongs_from_before_a_long_freeze_permit_no_claim() {
+    for (freeze_ms, may_claim_at_once) in [(1000, true), (16_000, false)] {
+        let mut scene = Scene::new(Files::Aof);
+        scene.ask(B, "CONFIG SET cluster-replica-no-failover yes");
+        // The master pings all nodes, and reads their pongs only when it wakes.
+        let server = &mut scene.world.node(A).expect("the master runs").server;
+        server.cluster.as_mut().expect("a cluster").ask_about_slots(server.now);
+        scene.world.watchers.push(Box::new(move |world| {
+            let has_pinged = world.delivery.is_some_and(|delivery| delivery.from == A);
+            if has_pinged {
+                world.pause(A, freeze_ms);
+            }
+            !has_pinged
+        }));
+        scene.world.run_for(freeze_ms + 300);
+        assert_eq!(may_claim(&mut scene), may_claim_at_once, "{freeze_ms} ms");
+        scene.run(6000);
+        assert!(may_claim(&mut scene));
+    }
 }

@@ -44,7 +44,10 @@ impl Absence {
         if self.is_silent {
             self.ended = now;
         } else if now.since(due) > LATE_CRON_US {
-            self.began = due;
+            let continues_silence = self.ended >= due;
+            if !continues_silence {
+                self.began = due;
+            }
             self.ended = now;
         }
     }
@@ -58,7 +61,9 @@ impl Absence {
 impl Cluster {
     /// Records whether the server holds all packets. They may arrive much later, so they report no failure meanwhile.
     pub(crate) fn set_silent(&mut self, now: MonoTime, is_silent: bool) {
-        if is_silent && !self.absence.is_silent {
+        if self.absence.is_silent {
+            self.absence.ended = now;
+        } else if is_silent {
             self.absence.began = now;
         }
         self.absence.is_silent = is_silent;

@@ -441,6 +441,7 @@ impl Cluster {
         self.alarm = None;
         self.open_links();
         if now.mono >= self.next_cron {
+            self.note_waking();
             self.absence.note_cron(self.next_cron, now.mono);
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_stale_pongs = true;

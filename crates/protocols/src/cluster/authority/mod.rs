@@ -15,7 +15,7 @@ mod tally;
 
 pub(super) use arbitration::{Dispute, Party};
 
-use super::Cluster;
+use super::{CRON_US, Cluster};
 use crate::base::time::{MonoTime, Now};
 use arbitration::Arbitration;
 use fence::Fence;
@@ -31,6 +31,8 @@ pub(super) struct Authority {
     fence: Option<Fence>,
     /// When this node last saw less than a majority of the voters.
     minority_at: Option<MonoTime>,
+    /// When this node last resumed after a freeze that may have outlasted its role.
+    woke_at: Option<MonoTime>,
     /// When this master was last fenced or in a minority. Answers to earlier pings confirm nothing.
     doubted_at: MonoTime,
     /// The confirmations since `doubted_at`.
@@ -51,6 +53,9 @@ enum Doubt {
     Rejoining,
     /// The outcome of a graceful failover is open, and writes are paused.
     Paused,
+    /// This master has just been frozen or blocked for a long time, and the pongs that it reads may be as old. It keeps
+    /// serving, as Redis does, because a long command looks the same.
+    Woken,
 }
 
 impl Authority {
@@ -74,7 +79,7 @@ impl Cluster {
     /// Does this node's authority allow the cluster state `ok`? A pause still serves reads, and makes writes wait.
     pub(super) fn may_serve(&self) -> bool {
         match self.first_doubt(self.now.mono) {
-            None | Some(Doubt::Paused) => true,
+            None | Some(Doubt::Paused | Doubt::Woken) => true,
             // A replica returns to service at once, and stays in service if it is promoted soon afterwards.
             Some(Doubt::Rejoining) => self.nodes.myself().is_replica() || self.state.is_ok,
             Some(Doubt::Fenced | Doubt::Undecided) => false,
@@ -107,6 +112,13 @@ impl Cluster {
         self.authority.was_ever_confirmed
     }
 
+    /// Records the end of a long freeze. Called when a cron run begins.
+    pub(super) fn note_waking(&mut self) {
+        if self.is_waking(self.now.mono) {
+            self.authority.woke_at = Some(self.now.mono);
+        }
+    }
+
     /// The first of this master's doubts, if it has any.
     fn first_doubt(&self, now: MonoTime) -> Option<Doubt> {
         if self.is_fenced() {
@@ -118,6 +130,8 @@ impl Cluster {
         } else if self.is_arbitrating() || self.manual.has_sent_offset() {
             // No candidate can win before it has the final offset, which waits for pending slot transfers.
             Some(Doubt::Paused)
+        } else if self.is_waking(now) || self.authority.woke_at.is_some_and(|at| now.since(at) < self.rejoin_us()) {
+            Some(Doubt::Woken)
         } else {
             None
         }
@@ -129,7 +143,16 @@ impl Cluster {
 
     /// When the wait after the last partition ends without a confirmation.
     fn rejoins_at(&self) -> Option<MonoTime> {
-        let wait_us = self.settings.node_timeout_us().clamp(*REJOIN_US.start(), *REJOIN_US.end());
-        Some(self.authority.minority_at?.plus_us(wait_us))
+        Some(self.authority.minority_at?.plus_us(self.rejoin_us()))
+    }
+
+    /// The time that a master needs after an absence to learn of a successor.
+    fn rejoin_us(&self) -> u64 {
+        self.settings.node_timeout_us().clamp(*REJOIN_US.start(), *REJOIN_US.end())
+    }
+
+    /// Has cron not run for the node timeout?
+    fn is_waking(&self, now: MonoTime) -> bool {
+        now.since(self.next_cron) + CRON_US >= self.settings.contact_timeout_us()
     }
 }
