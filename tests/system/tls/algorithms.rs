@@ -5,7 +5,7 @@ use std::process::Command;
 
 use rcgen::KeyPair;
 
-use super::Authority;
+use super::{Authority, refusal_to_start};
 use crate::server::Server;
 use crate::six::RUSSET;
 use crate::wait::wait_until;
@@ -44,6 +44,16 @@ fn an_ed25519_key_in_the_encoding_of_ring_0_16_loads() {
         [b"\x30\x53\x02\x01\x01", &version_1.contents()[5..], b"\xa1\x23\x03\x21\x00", key.public_key_raw()].concat();
     fs::write(&path, pem::encode(&pem::Pem::new("PRIVATE KEY", version_2))).expect("a key file");
     check_links(&authority);
+}
+
+#[test]
+fn a_key_that_cannot_sign_is_refused_at_the_start() {
+    // The private exponent of this key is larger than its modulus.
+    let key = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/keys/rsa-unreduced-exponent.pem");
+    let authority = issue(P256, P256);
+    let [certificate, ca] = ["server.crt", "root.crt"].map(|file| authority.path(file));
+    let log = refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", key, "--tls-ca-cert-file", &ca]);
+    assert!(log.contains("failed to parse private key"), "{log}");
 }
 
 /// Writes the certificates of a server, and of its CA and a client. The keys are given as for `openssl req -newkey`.

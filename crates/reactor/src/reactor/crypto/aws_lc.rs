@@ -43,6 +43,15 @@ struct KeyLoader;
 
 impl KeyProvider for KeyLoader {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        aws_lc_rs::sign::any_supported_type(&key).or_else(|_| ring::sign::any_supported_type(&key))
+        match aws_lc_rs::sign::any_supported_type(&key) {
+            Ok(loaded) if can_sign(&*loaded) => Ok(loaded),
+            _ => ring::sign::any_supported_type(&key),
+        }
     }
+}
+
+/// AWS-LC loads some malformed RSA keys, with which every handshake would then fail.
+fn can_sign(key: &dyn SigningKey) -> bool {
+    let signer = key.choose_scheme(&ALGORITHMS.supported_schemes());
+    signer.is_some_and(|signer| signer.sign(b"test").is_ok())
 }
