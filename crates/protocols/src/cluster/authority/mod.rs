@@ -25,7 +25,7 @@ use tally::Tally;
 /// master must not stay down for longer: voters that have flagged it as failed confirm nothing for two node timeouts.
 const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
 
-/// What this node knows about the validity of its own claim.
+/// The doubts about this node's claim, and the answers that can end them.
 #[derive(Debug, Default)]
 pub(super) struct Authority {
     fence: Option<Fence>,
