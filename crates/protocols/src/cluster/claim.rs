@@ -2,7 +2,7 @@
 //!
 //! A *claim* is a master's slots with its configuration epoch. The *voters* are the masters with slots.
 
-use super::node::{MYSELF, Node, NodeKey};
+use super::node::MYSELF;
 use super::slots::SlotSet;
 use super::wire::Kind;
 use super::{Cluster, SaveNeed};
@@ -10,29 +10,6 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
-    /// Whether a majority of the masters has answered a ping recently. An automatic failover cannot replace this master
-    /// until the node timeout has passed since those answers.
-    ///
-    /// Slots may be claimed only if this holds. Otherwise the claim's new epoch could take back slots that a successor
-    /// already serves.
-    pub(super) fn has_majority_contact(&self, now: Now) -> bool {
-        // The contact timeout is the node timeout, but at least 500 ms. By default, voters are pinged after half of the
-        // node timeout, so this limit lies between the next ping and the earliest failover.
-        let pong_age_us_max = self.settings.contact_timeout_us() / 4 * 3;
-        let answered = |key: NodeKey, node: &Node| {
-            key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < pong_age_us_max)
-        };
-        let voters = self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count();
-        voters >= self.nodes.quorum()
-    }
-
-    /// Has a majority of the voters sent a pong since this time?
-    pub(super) fn has_majority_answered(&self, since: MonoTime) -> bool {
-        let answered =
-            |key: NodeKey, node: &Node| key == MYSELF || node.pong_received.is_some_and(|at| at.mono >= since);
-        self.nodes.iter().filter(|(key, node)| node.is_voter() && answered(*key, node)).count() >= self.nodes.quorum()
-    }
-
     /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved. The
     /// caller must have checked `is_up_to_date`, as for `renew_claim` and `take_slots_back`.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {

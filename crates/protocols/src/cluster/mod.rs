@@ -16,6 +16,7 @@ pub(crate) mod failback;
 mod failure;
 mod gossip;
 mod links;
+mod majority;
 mod manual;
 pub mod node;
 mod nodes_conf;
@@ -459,7 +460,7 @@ impl Cluster {
             self.replica_migration_cron();
             self.outputs.shrink_if_sparse();
             // The state can change by the mere passage of time.
-            if !self.state.is_ok || self.has_lost_majority() {
+            if !self.state.is_ok || !self.reaches_majority() {
                 self.needs_state_update = true;
             }
         }

@@ -184,14 +184,8 @@ impl Cluster {
         })
     }
 
-    /// Can this node reach enough masters for an election?
-    pub(super) fn has_linked_majority(&self) -> bool {
-        let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
-        voters.filter(|(key, node)| *key == MYSELF || self.is_available(*key, node)).count() >= self.nodes.quorum()
-    }
-
     /// Is the node connected, and not shutting down?
-    fn is_available(&self, key: NodeKey, node: &Node) -> bool {
+    pub(super) fn is_available(&self, key: NodeKey, node: &Node) -> bool {
         self.open_link_to(key).is_some() && !node.process.status.has(StatusFlags::SHUTTING_DOWN)
     }
 }

@@ -3,7 +3,7 @@
 //! The state is `fail` while this node lacks a majority, while its own slots are in doubt, or while a slot has no
 //! working master and `cluster-require-full-coverage` is set. `authority` decides whether its slots are in doubt.
 
-use super::node::{MYSELF, Node, NodeFlags, NodeKey};
+use super::node::NodeFlags;
 use super::{Cluster, Event};
 use crate::base::log;
 use crate::base::slot::SLOTS;
@@ -18,17 +18,6 @@ pub(super) struct State {
 }
 
 impl Cluster {
-    /// Has this master heard nothing from a majority for the node timeout? Other nodes cannot replace it sooner,
-    /// because their timeout starts with a later ping. Refusing writes from this point on therefore prevents their
-    /// loss.
-    pub(super) fn has_lost_majority(&self) -> bool {
-        let now = self.now.mono;
-        let timeout_us = self.settings.contact_timeout_us();
-        let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;
-        let heard = self.nodes.iter().filter(|(key, node)| node.is_voter() && is_heard(*key, node)).count();
-        self.nodes.myself().is_voter() && heard < self.nodes.quorum()
-    }
-
     /// Recomputes the state, and reports a change.
     pub(super) fn update_state(&mut self) {
         let has_majority = self.reaches_majority();
@@ -52,12 +41,6 @@ impl Cluster {
     fn is_starting(&self) -> bool {
         let is_recent = self.now.mono.since(self.started) < STARTUP_WAIT_US;
         self.nodes.myself().is_master() && is_recent && !self.state.is_ok && !self.was_ever_confirmed()
-    }
-
-    /// Is a majority of the masters with slots free of failure flags? A voter must also have heard from a majority.
-    pub(super) fn reaches_majority(&self) -> bool {
-        let reachable = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
-        reachable.count() >= self.nodes.quorum() && !self.has_lost_majority()
     }
 
     /// Does every slot have a master that has not failed, if `cluster-require-full-coverage` demands that?

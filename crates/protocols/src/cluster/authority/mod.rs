@@ -89,7 +89,11 @@ impl Cluster {
     /// May this master take a new epoch without votes? Recent answers from a majority must also rule out a doubt that
     /// it has not noticed yet.
     pub(super) fn may_raise_epoch(&self, now: Now) -> bool {
-        self.first_doubt(now.mono).is_none() && self.has_majority_contact(now)
+        // By default, voters are pinged after half of the node timeout. This limit therefore lies between the next ping
+        // and the earliest automatic failover.
+        let pong_age_us_max = self.settings.contact_timeout_us() / 4 * 3;
+        let since = MonoTime(now.mono.0.saturating_sub(pong_age_us_max));
+        self.first_doubt(now.mono).is_none() && self.has_majority_answered(since)
     }
 
     /// Whether this master may claim slots: a majority of the masters is answering it, and it cannot have a successor.
