@@ -114,6 +114,11 @@ byte faults;
 #else
 #define SAVED_DISPUTE(n) saved_dispute[n]
 #endif
+#ifdef WITHOUT_SAVED_CONCESSION
+#define IS_CONCESSION_SENT (!is_master[M])
+#else
+#define IS_CONCESSION_SENT (!saved_is_master[M])
+#endif
 #ifdef WITHOUT_WINNERS_QUORUM
 #define HAS_QUORUM(n) (granted_by[n] != 0)
 #else
@@ -152,12 +157,6 @@ byte faults;
 #else
 #define MAY_CRASH(n) \
   (n == R || !has_paused || saved_dispute[M] || phase[M] == IDLE && is_master[M] == saved_is_master[M])
-#endif
-/* A master does not crash between sending its concession and saving its demotion. */
-#ifdef ALLOW_UNSAVED_CONCESSION
-#define IS_CONCESSION_SENT (!is_master[M])
-#else
-#define IS_CONCESSION_SENT (!saved_is_master[M])
 #endif
 /* A voter does not crash between its vote in an automatic election and saving the result. */
 #ifdef ALLOW_FORGOTTEN_OPEN_VOTE

@@ -404,6 +404,28 @@ fn masters_that_shut_down_before_they_hear_the_winners_still_concede() {
 }
 
 #[test]
+fn a_master_that_crashes_before_it_saves_its_concession_discards_no_write_of_the_winner() {
+    let mut scene = Scene::new(Files::Aof);
+    send(&mut scene, B, "CLUSTER FAILOVER");
+    run_until_won(&mut scene, B, |world| {
+        world.hold_job(A, Some("nodes-conf"));
+        partition(world, &[A, B]);
+    });
+    scene.wait(1000, |world| !is_master(world, A));
+    scene.run(3000);
+
+    // The voters have heard neither the claim nor the concession.
+    scene.world.crash(A);
+    scene.world.heal();
+    partition(&mut scene.world, &[B]);
+    scene.world.start(A);
+    // They confirm the master once their votes have expired.
+    scene.wait(40_000, |world| serves(world, A));
+    scene.run(1000);
+    scene.assert_nothing_lost_and_master_is(A);
+}
+
+#[test]
 fn a_winner_shows_its_role_only_once_it_is_settled() {
     let mut scene = Scene::new(Files::Aof);
     send(&mut scene, B, "CLUSTER FAILOVER");

@@ -417,6 +417,7 @@ impl Cluster {
     pub(super) fn replicate_node(&mut self, master: NodeKey) {
         let Some(shard_id) = self.nodes.get(master).map(|master| master.shard_id) else { return };
         let was_master = self.nodes.myself().is_master();
+        let must_save_concession = self.open_dispute().is_some_and(|dispute| self.would_reclaim_after_restart(dispute));
         if was_master {
             self.note_demotion();
             self.nodes.disown(MYSELF);
@@ -452,5 +453,10 @@ impl Cluster {
         self.end_manual_failover();
         self.needs_broadcast = true;
         self.mark_changed(SaveNeed::Synced);
+        if must_save_concession {
+            // The winner accepts writes as soon as a header shows this node as its replica.
+            self.queue_pending_save();
+            self.emit_event(super::Event::ClaimChanged);
+        }
     }
 }

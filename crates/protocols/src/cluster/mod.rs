@@ -158,8 +158,8 @@ pub enum Event {
     NodeStarted { id: NodeId },
     /// A message of synchronous replication.
     QuorumMessage { sender: NodeId, payload: Vec<u8> },
-    /// The preceding `Save` contains a new slot claim of this node. No packet may be sent before it is on disk, because
-    /// every header repeats the claim.
+    /// The preceding `Save` contains a new slot claim of this node, or its concession of a graceful failover. No packet
+    /// may be sent before it is on disk, because every header repeats the claim.
     ClaimChanged,
 }
 

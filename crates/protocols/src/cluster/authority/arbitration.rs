@@ -142,12 +142,15 @@ impl Cluster {
 
     /// Continues the dispute that nodes.conf records, unless this node is the former master and the only voter.
     pub(in crate::cluster) fn restore_dispute(&mut self, dispute: Dispute) {
-        // A master may have followed the winner just before its crash. Without other voters, nothing would keep it
-        // from displacing that winner.
-        let lacks_witness = dispute.party == Party::FormerMaster && self.nodes.voter_count() == 1;
-        if !lacks_witness {
+        if dispute.party == Party::Winner || self.would_reclaim_after_restart(dispute) {
             self.authority.arbitration = Some(Arbitration::new(dispute));
         }
+    }
+
+    /// Would this node try to outbid its rival if it restarted with this dispute in nodes.conf? The only master of a
+    /// cluster does not, because no other voter could report that the rival already serves.
+    pub(in crate::cluster) fn would_reclaim_after_restart(&self, dispute: Dispute) -> bool {
+        dispute.party == Party::FormerMaster && self.nodes.voter_count() > 1
     }
 
     /// Starts an arbitration, during which writes wait until `pause_end` at the latest.
