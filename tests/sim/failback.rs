@@ -415,3 +415,21 @@ fn other_clients_and_an_operators_failover_keep_their_connections() {
     scene.assert_nothing_lost_and_master_is(B);
     assert_eq!(clients.map(|client| scene.world.hung_up.contains(&client)), [false; 5]);
 }
+
+#[test]
+fn a_joining_node_delays_the_failback_before_gossip_names_it() {
+    let mut scene = Scene::new(Files::Aof);
+    scene.terminate(&[A]);
+    scene.world.start(A);
+    scene.run(9000);
+    let disk = russet::base::disk::MemoryDisk::default();
+    disk.put(std::path::Path::new(crate::world::FILE), b"cluster-enabled yes\n");
+    let joining = scene.world.add_machine(russet::config::file::Role::Server, disk);
+    // The entry node cannot complete its handshake, so no member gossips about the new node.
+    scene.world.network.blocked_calls.push([1, joining]);
+    scene.ask(joining, "CLUSTER MEET 10.0.0.2 6379");
+    scene.run(9000);
+    assert!(is_master(&scene.world, B));
+    // Later pings of an unknown node delay nothing.
+    scene.wait(6000, |world| is_master(world, A));
+}

@@ -230,6 +230,12 @@ impl Cluster {
         Some(QuietPeriod { epoch, layout, run, ends_at: earliest_end.plus_us(self.rng.below(JITTER_US)) })
     }
 
+    pub(super) fn restart_quiet_period(&mut self) {
+        if let Some(former) = &mut self.failback.former {
+            former.quiet = None;
+        }
+    }
+
     /// A hash of the members with their masters and slot counts. Most changes of these raise no epoch.
     fn layout_hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();

@@ -387,11 +387,17 @@ impl Cluster {
         let local_ip = connection.local_ip.clone();
         // The node that this node expects at the other end of an outbound link.
         let dialed_node = if connection.is_inbound { None } else { connection.node };
+        let is_new_link = self.now.mono.since(connection.created.mono) < RANDOM_PING_US;
         if kind != Kind::Pong {
             self.learn_own_ip(&local_ip, kind, sender.is_some());
             let is_new_node = sender.is_none() && header.sender != self.nodes.myself().id;
             if kind == Kind::Meet && is_new_node {
                 self.begin_handshake(self.sender_address(header, &peer_ip), NodeFlags::default());
+            }
+            // A joining node connects to all members at once, while gossip about it can take seconds. A forgotten node
+            // is unknown too, but keeps its link.
+            if is_new_node && is_new_link {
+                self.restart_quiet_period();
             }
             self.answer_ping(link, sender, header);
         }
