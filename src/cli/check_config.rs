@@ -46,9 +46,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut warnings = validate(&loaded, role)?;
     warnings.extend(loaded.left_out.iter().map(|directive| format!("{}: {}", directive.name(), directive.refusal())));
     warnings.extend(Directive::ignored_in(config).iter().map(|name| format!("{name} has no effect in Russet")));
-    if config.cluster_enabled && !config.requirepass.is_empty() && config.masterauth.is_empty() {
-        warnings.push("requirepass is set without masterauth, so replication and slot migration will fail".to_owned());
-    }
     let mut outcome = Outcome::message(format!("{} is valid.", arguments.file.display()));
     outcome.text.insert_str(0, &warnings.iter().map(|warning| format!("warning: {warning}\n")).collect::<String>());
     Ok(outcome.with("warnings", warnings))

@@ -20,7 +20,7 @@ use crate::base::sha;
 use crate::commands;
 use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sources};
 use crate::config::modules::BuiltInModule;
-use crate::config::{Config, Directive, ReplDisklessLoad, Text, TlsAuthClients};
+use crate::config::{Config, Directive, ReplDisklessLoad, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::node::Node;
 use crate::prelude::*;
 use crate::server::apply::warn_of_shutdown_flags;
@@ -250,6 +250,7 @@ fn start(
     node.open_cluster().map_err(|why| StartError::logged(&why))?;
     if node.server.cluster.is_some() {
         warn_of_open_bus(&node);
+        warn_of_missing_masterauth(&node);
         ping_responder.clone().start().map_err(|error| reason(&error))?;
     }
     let main_loop = MainLoop::new(poll, node, clock, changes, ping_responder, signals, shutting_down);
@@ -289,6 +290,7 @@ pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     load_users(&mut node, &loaded.users)?;
     if config.cluster_enabled && role == Role::Server {
         warn_of_open_bus(&node);
+        warn_of_missing_masterauth(&node);
     }
     Ok(())
 }
@@ -367,6 +369,22 @@ fn warn_of_open_bus(node: &Node) {
             "WARNING: The cluster bus is not authenticated: anyone who reaches port {} can join the cluster and read keys without \
              a password. Set cluster-bus-secret and cluster-bus-require-auth, or tls-cluster",
             config.bus_port()
+        ));
+    }
+}
+
+/// Warns if this cluster node could not log in to a node with the same users. Even a master needs that, because a restart
+/// makes it a replica.
+fn warn_of_missing_masterauth(node: &Node) {
+    let config = &node.server.config;
+    let default_user = node.server.acl.default_user();
+    let demands_password = !default_user.is_on || !default_user.no_password;
+    let has_certificate_login = config.tls_replication && config.tls_auth_clients_user != TlsAuthClientsUser::Off;
+    if demands_password && config.masterauth.is_empty() && !has_certificate_login {
+        let cause = if config.requirepass.is_empty() { "A password is required" } else { "requirepass is set" };
+        log::warning(&format!(
+            "WARNING: {cause} without masterauth, so replication and slot migration will fail. Set masterauth on masters \
+             too, because a restart makes a master a replica."
         ));
     }
 }
