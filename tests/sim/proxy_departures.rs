@@ -1,4 +1,4 @@
-//! Clients of the proxy port that time out and leave while a master is frozen, with or without a failover.
+//! Clients of the proxy port that time out and leave while a master or their own node is frozen, with or without a failover.
 
 use crate::proxy::{call, cluster_of_seed, read, send};
 use crate::world::{PROXY_PORT, World};
@@ -13,6 +13,40 @@ const CLIENTS: u64 = 6;
 #[test]
 fn departed_clients_of_a_frozen_master_are_released_and_undo_no_write() {
     each_of_seeds(12, |seed| assert_eq!(violations(seed), [""; 0], "seed {seed}"));
+}
+
+#[test]
+fn a_frozen_node_forwards_only_the_requests_of_clients_that_still_wait() {
+    for (freeze_ms, expected) in [(500, "old"), (1500, "new"), (8000, "new")] {
+        for requests in ["SET b old", "GET c; PING; MSET b old c old", "MULTI; SET b old; EXEC"] {
+            let world = &mut cluster_of_seed(1, &[]);
+            let [departing, patient, writer] = [5, 5, 4].map(|node| world.connect_to(node, PROXY_PORT).unwrap());
+            call(world, departing, "MGET b c d");
+            world.pause(5, freeze_ms);
+            send(world, patient, "INCR d; INCR d");
+            send(world, departing, requests);
+            world.leave(departing);
+            assert_eq!(call(world, writer, "SET b new"), "+OK");
+            assert_eq!(read(world, patient, freeze_ms + 200), ":1 :2");
+            assert_eq!(call(world, writer, "GET b"), expected, "{requests} after {freeze_ms} ms");
+            assert_eq!(world.node(5).unwrap().server.proxy.client_count(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_frozen_node_does_not_retry_the_refused_writes_of_a_departed_client() {
+    let world = &mut cluster_of_seed(1, &[]);
+    let [departing, writer] = [5, 4].map(|node| world.connect_to(node, PROXY_PORT).unwrap());
+    call(world, departing, "GET b");
+    crate::ask(world, 0, &["CLIENT", "PAUSE", "50", "WRITE"]);
+    send(world, departing, "SET b old; SET b older");
+    world.run_for(10);
+    world.pause(5, 1500);
+    world.leave(departing);
+    send(world, writer, "SET b new");
+    assert_eq!(read(world, writer, 3000), "+OK");
+    assert_eq!(call(world, writer, "GET b"), "new");
 }
 
 fn violations(seed: u64) -> Vec<String> {

@@ -48,6 +48,9 @@ const JOB_US: u64 = 200;
 /// Microseconds between two checks whether a stalled file operation has been released.
 const STALL_POLL_US: u64 = 50_000;
 
+/// The shortest suspension that the reactor reports to the proxy.
+const FREEZE_US: u64 = 1_000_000;
+
 /// The configuration that a node is started with.
 pub const FILE: &str = "/node.conf";
 
@@ -117,6 +120,8 @@ struct Machine {
     turn_us: u64,
     busy_until: u64,
     is_frozen: bool,
+    /// When its process was paused or frozen, until its next turn.
+    suspended_at_us: Option<u64>,
     /// Intercepts the file operations of its current process.
     file_faults: Option<Rc<FileFaults>>,
     /// The actions of a turn that is blocked in a file operation.
@@ -128,6 +133,8 @@ thread_local! {
     static SPEAKER: Cell<(usize, u64)> = const { Cell::new((0, 0)) };
     /// Sentinel events that have been logged and not yet collected.
     static SAID: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    /// The text that `count_log_lines` is looking for, and the number of lines with it so far.
+    static COUNTED: Cell<Option<(&'static str, usize)>> = const { Cell::new(None) };
 }
 
 /// Notes the events of sentinels, and shows what nodes log if `RUSSET_SIM_LOG` is set.
@@ -139,6 +146,11 @@ fn listen_to_logs() {
             if is_shown {
                 let (node, us) = SPEAKER.get();
                 println!("{}.{:06} {node}: {text}", us / 1_000_000, us % 1_000_000);
+            }
+            if let Some((wanted, count)) = COUNTED.get()
+                && text.contains(wanted)
+            {
+                COUNTED.set(Some((wanted, count + 1)));
             }
             if text.starts_with(['+', '-']) {
                 uncounted(|| SAID.with_borrow_mut(|said| said.push(text.to_owned())));
@@ -266,11 +278,19 @@ impl World {
             turn_us: 0,
             busy_until: 0,
             is_frozen: false,
+            suspended_at_us: None,
             file_faults: None,
             withheld_actions: None,
         });
         self.start(index);
         index
+    }
+
+    /// The number of lines with this text that the nodes log during `run`.
+    pub fn count_log_lines(&mut self, text: &'static str, run: impl FnOnce(&mut World)) -> usize {
+        COUNTED.set(Some((text, 0)));
+        run(self);
+        COUNTED.take().map_or(0, |(_, count)| count)
     }
 
     /// A hash of everything that has happened.
@@ -440,11 +460,13 @@ impl World {
     /// Pauses a node for the given time, like a suspended machine.
     pub fn pause(&mut self, index: usize, ms: u64) {
         self.machines[index].busy_until = self.now_us + ms * 1000;
+        self.machines[index].suspended_at_us.get_or_insert(self.now_us);
     }
 
     /// Pauses a node until `heal`.
     pub fn freeze(&mut self, index: usize) {
         self.machines[index].is_frozen = true;
+        self.machines[index].suspended_at_us.get_or_insert(self.now_us);
     }
 
     /// Resumes one frozen node.
@@ -737,6 +759,10 @@ impl World {
         host.quick_jobs.set(machine.disk_latency_us == 0);
         let now = Now { mono: MonoTime(mono_us), unix_us: EPOCH_US + self.now_us as i64 - 1_000_000 + skew_us };
         node.begin_turn(now);
+        let was_frozen = machine.suspended_at_us.take().is_some_and(|at_us| self.now_us >= at_us + FREEZE_US);
+        if was_frozen && node.server.config.proxy_port != 0 {
+            russet_server::internal::proxy::handle_freeze(&mut node.server.proxy);
+        }
         if let Some(input) = input {
             // The call frees the closure, which the node has not allocated.
             let bytes = size_of_val(&*input);
@@ -874,6 +900,7 @@ impl Machine {
             }
         }
         self.running = None;
+        self.suspended_at_us = None;
         self.withheld_actions = None;
         interceptor::set(None);
     }

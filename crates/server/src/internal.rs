@@ -93,6 +93,7 @@ pub mod timeseries {
 
 /// The proxy port.
 pub mod proxy {
+    pub use crate::server::proxy::freeze::handle_freeze;
     pub use crate::server::proxy::handlers::*;
     pub use crate::server::proxy::route::classify;
 }

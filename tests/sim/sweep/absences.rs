@@ -66,6 +66,11 @@ impl Case for AbsenceCase {
             Absence::Freeze => deployment.world.freeze(self.node),
             Absence::CutOff => drop(isolate(&mut deployment.world, self.node, Verdict::Drop, None)),
         }
+        if self.absence == Absence::Freeze {
+            // This client times out, so its writes must not execute when the node resumes.
+            let client = self.send_writes(&mut deployment.world);
+            deployment.world.leave(client);
+        }
         deployment.run(DETECTION_MS);
         let detected_us = deployment.world.now_us;
         for change in &self.changes {
@@ -105,6 +110,10 @@ impl AbsenceCase {
             world.start(self.node);
         }
         world.heal();
+        self.send_writes(world)
+    }
+
+    fn send_writes(&self, world: &mut World) -> u64 {
         let client = world.connect_to(self.node, PROXY_PORT).expect("the node runs");
         proxy::send(world, client, &KEYS.map(|key| format!("INCR {{{key}}}count")).join("; "));
         client

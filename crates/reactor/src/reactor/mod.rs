@@ -11,6 +11,7 @@ mod descriptors;
 pub mod disk;
 mod file_calls;
 mod freeing;
+mod freeze;
 pub mod host;
 mod huge_pages;
 mod jobs;

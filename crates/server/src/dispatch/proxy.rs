@@ -5,17 +5,25 @@ use super::{Flow, memory, proxy_link, reject, transaction};
 use crate::resp::CommandError;
 use crate::scripting::Sha;
 use crate::server::context::BigArg;
-use crate::server::proxy::{self, Call, Route, Submission, View};
+use crate::server::proxy::{self, Call, Route, Submission, Until, View};
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::Flags;
 
 /// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
 pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
+    let is_holding = server.proxy.is_holding();
     let (Some(client), Some(session)) = (server.clients.get_at(index), server.proxy.session(index)) else {
         return Verdict::Stop;
     };
     let entry = server.commands.entry(id);
+    if is_holding {
+        session.postponed = Some(Until::Window);
+        return Verdict::Postpone;
+    }
+    if session.is_abandoned && entry.route != Route::Local {
+        return Verdict::Refuse(CommandError::coded(proxy::freeze::ABANDONED));
+    }
     let in_multi = client.flags.has(ClientFlags::MULTI);
     let name = entry.full_name.as_str();
     if let Some(error) = gates::only_subscriptions(client, name) {

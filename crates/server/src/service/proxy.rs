@@ -17,7 +17,10 @@ const PAUSED_US: u64 = 5000;
 
 /// Called once a turn, after the links were read.
 pub fn run(server: &mut Server) {
-    while let Some(index) = server.proxy.poll_ready(server.now.mono) {
+    server.proxy.step_hold(&server.clients, server.now.mono);
+    while !server.proxy.is_holding()
+        && let Some(index) = server.proxy.poll_ready(server.now.mono)
+    {
         serve(server, index);
     }
     // As in Redis, a message is delivered after the publisher's reply. No client has been resumed yet at this point.

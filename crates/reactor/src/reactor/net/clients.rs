@@ -191,6 +191,7 @@ impl MainLoop {
     }
 
     fn execute_and_return_batch(&mut self, mut batch: Box<ReadBatch>) -> bool {
+        self.report_freeze();
         while let Some(read) = batch.take() {
             self.execute_read(&mut batch, &read);
             if self.node.seems_turn_spent() {

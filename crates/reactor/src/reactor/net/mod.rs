@@ -41,6 +41,7 @@ use crate::prelude::*;
 use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
 use super::freeing::Freeing;
+use super::freeze::FreezeDetector;
 use super::host::{Changes, Clock};
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
@@ -93,6 +94,8 @@ pub(super) struct MainLoop {
     bus_auth: bus_auth::BusAuth,
     links: Links,
     ping_responder: Arc<PingResponder>,
+    /// Set if the node has a proxy port.
+    freeze_detector: Option<Arc<FreezeDetector>>,
     handshakes: handshakes::Handshakes,
     watermarks: Watermarks,
     reload: Reload,
@@ -141,6 +144,8 @@ impl MainLoop {
         shutting_down: Arc<AtomicBool>,
     ) -> io::Result<MainLoop> {
         let freeing = Freeing::start(node.server.keyspace.garbage.counter(), node.server.config.bio_cpulist.clone())?;
+        let has_proxy_port = node.server.config.proxy_port != 0 || node.server.config.tls_proxy_port != 0;
+        let freeze_detector = if has_proxy_port { Some(FreezeDetector::start()?) } else { None };
         let mut this = MainLoop {
             bus_auth: bus_auth::BusAuth::new(&node.server.config),
             node,
@@ -154,6 +159,7 @@ impl MainLoop {
             tls_http: None,
             links: Links::default(),
             ping_responder,
+            freeze_detector,
             handshakes: Default::default(),
             watermarks: Watermarks::default(),
             reload: Reload::default(),
@@ -243,6 +249,7 @@ impl MainLoop {
         let start = self.clock.now();
         self.turns += 1;
         self.node.begin_turn(start);
+        self.report_freeze();
         // Reading the thread's CPU time is a system call, so it is done only while a snapshot or rewrite runs.
         let worked = self.node.server.persistence.running.as_ref().and_then(|_| sys::thread_cpu_us());
         let mut phases = Phases { clock: self.clock.clone(), last: start.mono.0, worst: ("", 0), worked };
@@ -324,6 +331,14 @@ impl MainLoop {
         let us = phases.last - start.mono.0;
         self.finish_turn(us, phases);
         us
+    }
+
+    /// Notifies the proxy if the process has been frozen. Called before requests execute, also within a turn.
+    #[inline]
+    fn report_freeze(&mut self) {
+        if self.freeze_detector.as_ref().is_some_and(|detector| detector.take_freeze()) {
+            russet_server::internal::proxy::handle_freeze(&mut self.node.server.proxy);
+        }
     }
 
     fn finish_turn(&mut self, us: u64, phases: Phases) {

@@ -9,6 +9,7 @@ mod blocking;
 mod census;
 mod chain;
 pub mod cursor;
+pub(crate) mod freeze;
 pub(crate) mod handlers;
 mod link;
 mod merge;
@@ -75,6 +76,7 @@ pub struct Proxy {
     /// Is the proxy's memory account near its budget? If so, all pipeline windows are reduced.
     pub is_short_of_memory: bool,
     was_reset: bool,
+    hold: Option<freeze::Hold>,
     census: Census,
     /// The masters that had no slots in the last run of cron.
     empty_masters: Vec<NodeKey>,
@@ -194,6 +196,7 @@ impl Proxy {
             guards: BTreeMap::new(),
             is_short_of_memory: false,
             was_reset: false,
+            hold: None,
             census: Census::default(),
             empty_masters: Vec::new(),
             forwarded_before_turn: 0,
@@ -215,10 +218,11 @@ impl Proxy {
         }
     }
 
-    /// Whether a client has ever connected to the proxy port, or this node has opened a link for its own requests.
+    /// Whether a client has ever connected to the proxy port, this node has opened a link for its own requests, or a
+    /// hold is running.
     #[inline]
     pub fn is_active(&self) -> bool {
-        !self.backend.owners.is_empty() || self.backend.pool.is_used()
+        !self.backend.owners.is_empty() || self.backend.pool.is_used() || self.is_holding()
     }
 
     pub fn add_client(&mut self, index: ClientIndex, id: ClientId, local_ip: String) {
@@ -515,6 +519,9 @@ impl Proxy {
 
     /// When `poll_ready` or `flush` next has work.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
+        if let Some(hold) = self.hold {
+            return Some(hold.next_step_at);
+        }
         let is_due =
             !self.sessions.ready.is_empty() || self.backend.pool.must_flush() || !self.backend.outbox.due.is_empty();
         if is_due { Some(MonoTime(0)) } else { self.timers.first().map(|&(at, _)| at) }

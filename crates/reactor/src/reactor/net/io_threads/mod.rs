@@ -177,6 +177,7 @@ impl MainLoop {
             }
         }
         while let Some((thread, mut inbound)) = self.io.received.pop_front() {
+            self.report_freeze();
             if !self.execute_inbound(thread, &mut inbound) {
                 return self.io.received.push_front((thread, inbound));
             }

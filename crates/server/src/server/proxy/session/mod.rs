@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::chain::Chain;
+use super::freeze::ABANDONED;
 use super::link::{Answer, Application, Identity, Ticket};
 use super::merge::Merge;
 use super::outages::Outages;
@@ -70,6 +71,8 @@ pub struct Session {
     pub protocol_error: Option<String>,
     /// Whether the connection must close, because a write has an unknown outcome or the rest of a reply is lost.
     pub is_broken: bool,
+    /// Whether the client has closed its connection by the end of a `freeze`.
+    pub(crate) is_abandoned: bool,
     pub(super) index: ClientIndex,
     pub(super) client: ClientId,
     pub(super) identity: Rc<Identity>,
@@ -180,6 +183,7 @@ impl Session {
             postponed: None,
             protocol_error: None,
             is_broken: false,
+            is_abandoned: false,
             index,
             client,
             identity: Rc::default(),
@@ -490,7 +494,7 @@ impl Session {
                 backend.stats.timeouts += 1;
                 let error = format!("-CLUSTERDOWN No master served slot {slot} within proxy-timeout\r\n");
                 self.complete(at, error);
-            } else if is_oldest {
+            } else if is_oldest || self.is_abandoned {
                 backend.stats.retries += 1;
                 self.send(backend, view, at);
             }
@@ -552,6 +556,10 @@ impl Session {
     }
 
     fn send(&mut self, backend: &mut Backend, view: View<'_>, at: usize) {
+        if self.is_abandoned {
+            self.complete(at, format!("-{ABANDONED}\r\n"));
+            return;
+        }
         if self.parts[at].lane == Lane::Blocking {
             self.change_part(at, |part| {
                 let timeout = if part.options().stream_wait.is_none() { part.options().timeout } else { None };
