@@ -340,31 +340,6 @@ fn the_proxy_port_stays_linearizable_under_overlapping_faults() {
 }
 
 #[test]
-fn a_replica_that_was_paused_during_a_failover_follows_the_new_master() {
-    assert_eq!([699, 936].map(|seed| run(seed, true)), [Ok(()), Ok(())]);
-}
-
-#[test]
-fn an_importing_master_that_gets_a_late_header_of_a_candidate_keeps_all_slots_covered() {
-    assert_eq!(run(967, true), Ok(()));
-}
-
-#[test]
-fn a_slot_does_not_open_once_its_atomic_migration_has_begun() {
-    assert_eq!(run(7628, true), Ok(()));
-}
-
-#[test]
-fn a_demoted_target_does_not_serve_a_client_that_was_redirected_to_it() {
-    assert_eq!([8403, 8571].map(|seed| run(seed, true)), [Ok(()), Ok(())]);
-}
-
-#[test]
-fn sentinels_promote_the_only_member_whatever_role_it_reports() {
-    assert_eq!([4075, 4337].map(|seed| run(seed, false)), [Ok(()), Ok(())]);
-}
-
-#[test]
 fn a_group_under_sentinel_stays_linearizable_under_overlapping_faults() {
     crate::each_of_seeds(60, |seed| run(seed, false).unwrap_or_else(|why| panic!("{why}")));
 }

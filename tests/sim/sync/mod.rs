@@ -1,9 +1,11 @@
 //! Synchronous replication in a cluster and under Sentinel: random faults, the rules of the protocol, and single scenarios.
 
 mod episodes;
+mod late_headers;
 mod linearizability;
 mod maintenance;
 mod offers;
+mod only_member;
 mod open_slots;
 mod recovery;
 mod reshard;

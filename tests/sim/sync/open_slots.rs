@@ -196,3 +196,30 @@ fn a_source_that_has_lost_its_data_redirects_no_request_for_a_missing_key() {
     let lines = crate::exchange(&mut scene.world, 0, &[&["MULTI"], &["GET", "{b}key"], &["EXEC"]]).expect("replies");
     assert!(lines[1].starts_with("-CLUSTERDOWN"), "{lines:?}");
 }
+
+#[test]
+fn a_slot_does_not_open_once_its_atomic_migration_has_begun() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    let [opened_to, migrated_to] = [1, 2].map(|node| scene.ask(node, "CLUSTER MYID"));
+    // SETSLOT waits for the replica, and the migration then waits for its target.
+    scene.world.pause(3, 200);
+    scene.world.pause(2, 600);
+    let operator = scene.send(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {opened_to}")).expect("the source runs");
+    scene.run(50);
+    scene.send(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {migrated_to}"));
+    assert_eq!(crate::proxy::read(&mut scene.world, operator, 400), "-ERR Slot export in progress.");
+    assert!(scene.world.cluster(0).expect("the source runs").open_slots().is_empty());
+    assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn a_demoted_target_does_not_serve_a_client_that_was_redirected_to_it() {
+    let mut scene = with_migrated_list(1);
+    assert_eq!(scene.ask(0, "LLEN b"), "-ASK 3300 10.0.0.2:6379");
+    scene.send(4, "CLUSTER FAILOVER");
+    scene.run(500);
+    assert_eq!(scene.nodes(1, true), [4]);
+    let client = scene.world.connect(1).expect("the former target runs");
+    assert_eq!(crate::proxy::call(&mut scene.world, client, "ASKING; LLEN b"), "+OK -MOVED 3300 10.0.0.1:6379");
+    assert_eq!(scene.finish(), Ok(()));
+}
