@@ -108,7 +108,7 @@ impl Six {
             (0..six.nodes.len()).all(|index| {
                 let text: String = six.try_ask(index, "CLUSTER NODES").unwrap_or_default();
                 let line = text.lines().find(|line| line.starts_with(&replica));
-                line.is_none_or(|line| line.contains(&format!("slave {master}")))
+                line.is_none_or(|line| line.split(' ').nth(3) == Some(&master))
             })
         });
     }
@@ -155,6 +155,10 @@ impl Six {
     /// Shuts a node down gracefully, and waits for its process to exit.
     pub fn terminate(&mut self, index: usize) {
         self.signal(index, "TERM");
+        self.await_exit(index);
+    }
+
+    pub fn await_exit(&mut self, index: usize) {
         self.nodes[index].conn = None;
         let status = self.nodes[index].server.process.wait_for_exit();
         assert!(status.success(), "node {index} ended with {status}");

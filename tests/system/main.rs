@@ -16,6 +16,8 @@ mod process;
 mod quick_build;
 mod replication;
 mod sentinel;
+#[cfg(target_os = "linux")]
+mod shared_faults;
 mod tls;
 mod tools;
 mod upgrade;
@@ -33,5 +35,8 @@ mod scripts;
 mod server;
 #[path = "../support/six.rs"]
 mod six;
+#[cfg(target_os = "linux")]
+#[path = "../support/slow_disk.rs"]
+mod slow_disk;
 #[path = "../support/wait.rs"]
 mod wait;
