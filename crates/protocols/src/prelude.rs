@@ -33,6 +33,7 @@ russet_core::workspace_methods! {
         fn is_arbitrating(self: &Self) -> bool;
         fn is_role_change_unasked(self: &Self) -> bool;
         fn is_replaceable(self: &Self) -> bool;
+        fn end_concession(self: &mut Self) -> bool;
         fn is_role_pending(self: &Self) -> bool;
         fn may_have_to_concede(self: &Self) -> bool;
         fn note_held_packets(self: &mut Self, has_held_packets: bool);

@@ -151,6 +151,9 @@ impl Node {
             && let Some(conf) = &self.nodes_conf
         {
             cluster.note_held_packets(conf.has_held_packets());
+            if conf.is_claim_saved() && cluster.end_concession() {
+                self.server.end_pause_of(PauseCause::Failover);
+            }
         }
         let is_master = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_master());
         debug_assert!(

@@ -454,9 +454,7 @@ impl Cluster {
         self.needs_broadcast = true;
         self.mark_changed(SaveNeed::Synced);
         if must_save_concession {
-            // The winner accepts writes as soon as a header shows this node as its replica.
-            self.queue_pending_save();
-            self.emit_event(super::Event::ClaimChanged);
+            self.begin_concession();
         }
     }
 }

@@ -106,6 +106,8 @@ pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
     deferred_request: Option<DeferredRequest>,
+    /// Set while this former master's concession waits for nodes.conf: when clients stop waiting for it.
+    conceding_until: Option<MonoTime>,
     pub(super) shutdown_failover: Option<ShutdownFailover>,
     /// The former master, if this node had its complete replication stream when it was last promoted.
     pub(super) predecessor: Option<NodeId>,
@@ -426,8 +428,29 @@ impl Cluster {
         self.end_arbitration();
         self.manual.deferred_request = None;
         self.manual.as_replica = None;
-        if self.manual.as_master.take().is_some() {
+        let was_conceding = self.end_concession();
+        if self.manual.as_master.take().is_some() || was_conceding {
             self.emit_event(Event::ResumeWrites);
         }
+    }
+
+    /// Holds this former master's packets until its demotion is saved, because the winner accepts writes as soon as a
+    /// header shows this node as its replica. The pause delays only requests for the role; writes are redirected.
+    pub(super) fn begin_concession(&mut self) {
+        let until = self.now.mono.plus_us(self.settings.manual_failover_timeout_ms.saturating_mul(1000));
+        self.manual.conceding_until = Some(until);
+        self.queue_pending_save();
+        self.emit_event(Event::ClaimChanged);
+        self.emit_event(Event::PauseWrites { until });
+    }
+
+    /// Does this node's concession still wait for nodes.conf, within the time limit?
+    pub(super) fn is_conceding(&self) -> bool {
+        self.manual.conceding_until.is_some_and(|until| self.now.mono < until)
+    }
+
+    /// Records that no concession waits any longer. Returns whether one did, in which case its pause must be lifted.
+    pub(crate) fn end_concession(&mut self) -> bool {
+        self.manual.conceding_until.take().is_some()
     }
 }

@@ -92,7 +92,7 @@ impl Cluster {
     /// Could a connected candidate have won its graceful failover? Without this master's concession, it would need
     /// voters that may not exist, or that wait for concessions themselves.
     pub(crate) fn may_have_to_concede(&self) -> bool {
-        let Some(dispute) = self.manual.dispute() else { return false };
+        let Some(dispute) = self.manual.dispute() else { return self.is_conceding() };
         self.nodes.get(dispute.rival).is_some_and(|rival| self.is_available(dispute.rival, rival))
     }
 

@@ -548,7 +548,7 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
     any_queued(server, index, may_replicate)
 }
 
-/// Would this command show a promotion that is not settled yet?
+/// Would this command show a change of role that is not settled yet?
 fn shows_pending_role(server: &Server, id: CommandId) -> bool {
     let is_pending = server.cluster.as_ref().is_some_and(|cluster| cluster.is_role_pending());
     is_pending && matches!(&*server.commands.entry(id).full_name, "role" | "info" | "cluster|nodes")

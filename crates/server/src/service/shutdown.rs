@@ -101,7 +101,7 @@ fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
 
 /// Must the shutdown wait for the result of a graceful failover that was already running?
 fn awaits_running_failover(server: &Server) -> bool {
-    can_wait(server) && server.cluster.as_ref().is_some_and(|cluster| cluster.may_have_to_concede())
+    may_delay_exit(server) && server.cluster.as_ref().is_some_and(|cluster| cluster.may_have_to_concede())
 }
 
 /// Starts a failover, if one is wanted and possible, and returns whether it did. In a cluster, only a Russet replica
@@ -167,10 +167,12 @@ fn online(server: &Server) -> impl Iterator<Item = (u64, &Replica)> {
 
 /// May the shutdown be delayed for a failover or for lagging replicas?
 fn can_wait(server: &Server) -> bool {
-    server.config.shutdown_timeout > 0
-        && !server.is_replica()
-        && server.persistence.loading.is_none()
-        && server.scripting.parked.is_none()
+    !server.is_replica() && may_delay_exit(server)
+}
+
+/// May the shutdown be delayed at all, in either role?
+fn may_delay_exit(server: &Server) -> bool {
+    server.config.shutdown_timeout > 0 && server.persistence.loading.is_none() && server.scripting.parked.is_none()
 }
 
 /// Appends this turn's writes to the replication log, so that `has_lagging` counts them.

@@ -129,10 +129,11 @@ impl Cluster {
         self.open_dispute().is_some_and(|dispute| dispute.party == Party::Winner)
     }
 
-    /// Must requests for this node's role wait? A script that sees a new master may stop the former one, whose concession
-    /// is still needed.
+    /// Must requests for this node's role wait? A script that sees a new role may stop the former master, whose
+    /// concession is still needed.
     pub(crate) fn is_role_pending(&self) -> bool {
-        self.is_unsettled_winner() && !self.is_arbitration_overdue()
+        let awaits_concession = self.is_unsettled_winner() && !self.is_arbitration_overdue();
+        awaits_concession || self.is_conceding()
     }
 
     /// Has an arbitration outlasted the pause of writes, so that requests must fail?
