@@ -1,7 +1,7 @@
 //! Slow and hung disks, and a save that never finishes.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{KEYS, beside_redis, log, serves, start};
 use crate::client::Conn;
@@ -55,22 +55,33 @@ fn the_only_master_can_be_stopped_as_soon_as_its_replica_shows_the_new_role() {
     });
 }
 
+/// Redis is left out, because it can take minutes to repeat an election whose votes were split.
 #[test]
 fn all_masters_can_be_stopped_as_soon_as_their_replicas_show_the_new_role() {
-    beside_redis(|program| {
-        let disk = SlowDisk::new(program);
-        let mut six = start(&disk.program, &["--appendonly", "no"]);
-        disk.set_delay_ms(100);
+    let disk = SlowDisk::new(crate::six::RUSSET);
+    let mut six = start(&disk.program, &["--appendonly", "no"]);
+    disk.set_delay_ms(200);
+    std::thread::scope(|scope| {
         for master in 0..3 {
-            let _operator = six.tell(master + 3, "CLUSTER FAILOVER");
-            six.until("the role changes", |six| six.is_master(master + 3));
-            six.signal(master, "TERM");
+            let mut replica = Conn::new(six.tell(master + 3, ""));
+            let process_id = Conn::new(six.tell(master, "")).info("process_id");
+            scope.spawn(move || {
+                // Simultaneous elections can split the votes.
+                wait_until("the role changes", || {
+                    replica.ask_inline("CLUSTER FAILOVER");
+                    let deadline = Instant::now() + Duration::from_secs(6 + 2 * master as u64);
+                    let mut is_master = || replica.ask(&["ROLE"]).texts()[0] == "master";
+                    wait_until("the attempt ends", || is_master() || Instant::now() > deadline);
+                    is_master()
+                });
+                crate::server::signal("TERM", process_id);
+            });
         }
-        for master in 0..3 {
-            six.await_exit(master);
-        }
-        six.until("the new masters serve", |six| (3..6).all(|node| serves(six, node)));
     });
+    for master in 0..3 {
+        six.await_exit(master);
+    }
+    six.until("the new masters serve", |six| (3..6).all(|node| serves(six, node)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Faults that hit several nodes of a cluster, or a node during a change of roles. Each scene also runs on Redis.
+//! Faults that hit several nodes of a cluster, or a node during a change of roles. Most scenes also run on Redis.
 //!
 //! A sleep in these tests is the duration of a fault, or of a period in which nothing may happen.
 
