@@ -52,9 +52,15 @@ fn run_for(engine: &mut Engine, script: &str, ticks_max: u32) -> Result<Vec<u8>,
 
 /// Runs scripts that must fail with an error that contains `why`.
 fn fail(scripts: &[&str], why: &str) {
+    fail_each(&Vec::from_iter(scripts.iter().map(|&script| (script, why))));
+}
+
+/// Like `fail`, with an error for each script.
+fn fail_each(cases: &[(&str, &str)]) {
     let mut engine = engine();
-    let ticks_max = if why == "killed" { TICKS_WITHOUT_END } else { TICKS_MAX };
-    for script in scripts {
+    for &(script, why) in cases {
+        assert!(!why.is_empty(), "{script}: any error would pass");
+        let ticks_max = if why == "killed" { TICKS_WITHOUT_END } else { TICKS_MAX };
         match run_for(&mut engine, script, ticks_max) {
             Ok(reply) => panic!("{script}: {}", String::from_utf8_lossy(&reply[..reply.len().min(200)])),
             Err(error) => assert!(error.contains(why), "{script}: {error}"),
@@ -66,28 +72,34 @@ fn fail(scripts: &[&str], why: &str) {
 
 #[test]
 fn oversized_strings_are_refused() {
-    fail(
-        &[
-            "return ('x'):rep(2^40)",
-            "return ('x'):rep(1e5):gsub('x',('y'):rep(1e6))",
-            "return ('x'):rep(1e5):gsub('',function() return ('y'):rep(1e6) end)",
+    fail_each(&[
+        ("return ('x'):rep(2^40)", "resulting string too large"),
+        ("return ('x'):rep(1e5):gsub('x',('y'):rep(1e6))", "resulting string too large"),
+        ("return ('x'):rep(1e5):gsub('',function() return ('y'):rep(1e6) end)", "resulting string too large"),
+        (
             "local s=('x'):rep(2^20) return struct.pack(('s'):rep(100),s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s,s)",
-            "return struct.pack('c2147483647','x')",
-        ],
-        "",
-    );
-    fail(
-        &[
-            "local s='x' while true do s=s..s end",
-            "local t={} for i=1,1e5 do t[i]=('x'):rep(1e4) end return table.concat(t)",
+            "resulting string too large",
+        ),
+        ("return struct.pack('c2147483647','x')", "resulting string too large"),
+    ]);
+    fail_each(&[
+        ("local s='x' while true do s=s..s end", "not enough memory"),
+        ("local t={} for i=1,1e5 do t[i]=('x'):rep(1e4) end return table.concat(t)", "resulting string too large"),
+        (
             "local s=('x'):rep(1e6) local t={} for i=1,1e5 do t[i]=s end return table.concat(t)",
+            "resulting string too large",
+        ),
+        (
             "local s=('%s'):rep(100) local a={} for i=1,100 do a[i]=('x'):rep(1e6) end return string.format(s,unpack(a))",
-            "local t={} while true do t[#t+1]={} end",
-            "local t={} for i=1,1e9 do t[i]=i..'' end",
+            "not enough memory",
+        ),
+        ("local t={} while true do t[#t+1]={} end", "not enough memory"),
+        ("local t={} for i=1,1e9 do t[i]=i..'' end", "not enough memory"),
+        (
             "local f=function() end local t=setmetatable({},{__index=function(t,k) t[k]=('x'):rep(1000)..k return t[k+1] end}) return t[1]",
-        ],
-        "",
-    );
+            "C stack overflow",
+        ),
+    ]);
 }
 
 #[test]
@@ -95,14 +107,17 @@ fn serializing_shared_or_cyclic_tables_is_bounded() {
     let doubled = "local t={1} for i=1,40 do t={t,t} end";
     fail(&[&format!("{doubled} return t")], "ERR The reply of the script is too long");
     fail(&[&format!("{doubled} return cjson.encode(t)")], "resulting string too large");
-    fail(
-        &[
+    fail_each(&[
+        (
             "local t={} for i=1,1000 do t[i]=i end for d=1,8 do local u={} for i=1,1000 do u[i]=t end t=u end return cmsgpack.pack(t)",
+            "resulting string too large",
+        ),
+        (
             "local s=('x'):rep(1e6) local t={} for i=1,1e5 do t[i]=s end return cjson.encode(t)",
-            "local t={} t.map={[t]=t} return {t,t}",
-        ],
-        "",
-    );
+            "resulting string too large",
+        ),
+        ("local t={} t.map={[t]=t} return {t,t}", "The reply of the script is too long"),
+    ]);
     fail(
         &["local s=('x'):rep(1e6) local t={} for i=1,1e5 do t[i]=s end return t"],
         "ERR The reply of the script is too long",
@@ -111,46 +126,70 @@ fn serializing_shared_or_cyclic_tables_is_bounded() {
 
 #[test]
 fn unbounded_recursion_is_an_error() {
-    fail(
-        &[
-            "local function f() return 1+f() end return f()",
-            "local t=setmetatable({},{}) getmetatable(t).__index=t return t.x.y",
-            "local t=setmetatable({},{__index=function(t,k) return t[k] end}) return t.x",
+    fail_each(&[
+        ("local function f() return 1+f() end return f()", "stack overflow"),
+        ("local t=setmetatable({},{}) getmetatable(t).__index=t return t.x.y", "loop in gettable"),
+        ("local t=setmetatable({},{__index=function(t,k) return t[k] end}) return t.x", "C stack overflow"),
+        (
             "local t=setmetatable({},{__eq=function(a,b) return a==b end}) return t==setmetatable({},getmetatable(t))",
-            "local t=setmetatable({},{__concat=function(a,b) return a..b end}) return t..t",
-            "local t=setmetatable({},{__call=function(t) return t()+1 end}) return t()",
-            "local t={} for i=1,1e5 do t=setmetatable({},{__index=t}) end return t.x.y",
-            "local t setmetatable({},{__newindex=function(s,k,v) s[k]=v end}).x=1",
-            "error(setmetatable({},{__tostring=function(t) return tostring(t) end}))",
-            "return tostring(setmetatable({},{__tostring=function(t) return tostring(t) end}))",
-            "local function f() local ok,e=pcall(f) error(e) end f()",
-            "return xpcall(function() error('x') end,function(e) error(e) end) and 1 or error('y')",
+            "C stack overflow",
+        ),
+        ("local t=setmetatable({},{__concat=function(a,b) return a..b end}) return t..t", "C stack overflow"),
+        ("local t=setmetatable({},{__call=function(t) return t()+1 end}) return t()", "stack overflow"),
+        ("local t={} for i=1,1e5 do t=setmetatable({},{__index=t}) end return t.x.y", "not enough memory"),
+        ("local t setmetatable({},{__newindex=function(s,k,v) s[k]=v end}).x=1", "C stack overflow"),
+        ("error(setmetatable({},{__tostring=function(t) return tostring(t) end}))", "unknown error"),
+        ("return tostring(setmetatable({},{__tostring=function(t) return tostring(t) end}))", "C stack overflow"),
+        ("local function f() local ok,e=pcall(f) error(e) end f()", "C stack overflow"),
+        ("return xpcall(function() error('x') end,function(e) error(e) end) and 1 or error('y')", "user_script:1: y"),
+        (
             "local c c=coroutine.create(function() return coroutine.resume(c) end) error(tostring(coroutine.resume(c)))",
-            "local function f() return coroutine.wrap(f)() end return f()",
-            "local function f() return coroutine.wrap(function() f() error('x') end)() end f()",
-            "coroutine.yield(1)",
+            "user_script:1: true",
+        ),
+        ("local function f() return coroutine.wrap(f)() end return f()", "C stack overflow"),
+        ("local function f() return coroutine.wrap(function() f() error('x') end)() end f()", "C stack overflow"),
+        ("coroutine.yield(1)", "attempt to yield across metamethod/C-call boundary"),
+        (
             "local c=coroutine.wrap(function() redis.call('PING') coroutine.yield(redis.call('PING')) error('end') end) c() c()",
+            "user_script:1: end",
+        ),
+        (
             "return ('x'):rep(1000):gsub('x',function() return ('x'):gsub('x',function() error('deep') end) end)",
-            "local function f(s) return s:gsub('x',f) end return f('x')",
-            "return ('x'):rep(1e5):find(('x?'):rep(1e5)..'y')",
-            "return ('('):rep(1e5):find(('%('):rep(100)..('('):rep(1e5))",
+            "user_script:1: deep",
+        ),
+        ("local function f(s) return s:gsub('x',f) end return f('x')", "C stack overflow"),
+        ("return ('x'):rep(1e5):find(('x?'):rep(1e5)..'y')", "pattern too complex"),
+        ("return ('('):rep(1e5):find(('%('):rep(100)..('('):rep(1e5))", "too many captures"),
+        (
             "local s=('['):rep(1e6) cjson.decode_max_depth(1e9) return cjson.decode(s)",
+            "Found too many nested data structures (5001) at character 5001",
+        ),
+        (
             "local t={} t[1]=t cjson.encode_max_depth(1e9) return cjson.encode(t)",
-            "return cmsgpack.unpack(('\\145'):rep(1e6))",
-            "return cmsgpack.unpack(('\\129'):rep(1e6))",
-            "return cmsgpack.unpack('\\221\\255\\255\\255\\255')",
-            "return cmsgpack.unpack('\\219\\255\\255\\255\\255x')",
-            "return {unpack({},1,1e7)}",
-            "return select('#',unpack({},1,1e7))",
-            "return loadstring(('('):rep(1e5)..'1'..(')'):rep(1e5))()",
-            "return loadstring('return '..('{'):rep(1e4))()",
-            "local s='x' for i=1,300 do s='local a'..i..'='..s..' ' end return loadstring(s)()",
-            "return loadstring(('local a '):rep(300))()",
+            "Cannot serialise, excessive nesting (5001)",
+        ),
+        ("return cmsgpack.unpack(('\\145'):rep(1e6))", "stack overflow (in function mp_decode_to_lua_array)"),
+        ("return cmsgpack.unpack(('\\129'):rep(1e6))", "stack overflow (in function mp_decode_to_lua_hash)"),
+        ("return cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing bytes in input."),
+        ("return cmsgpack.unpack('\\219\\255\\255\\255\\255x')", "Missing bytes in input."),
+        ("return {unpack({},1,1e7)}", "too many results to unpack"),
+        ("return select('#',unpack({},1,1e7))", "too many results to unpack"),
+        ("return assert(loadstring(('('):rep(1e5)..'1'..(')'):rep(1e5)))()", "chunk has too many syntax levels"),
+        ("return assert(loadstring('return '..('{'):rep(1e4)))()", "chunk has too many syntax levels"),
+        (
+            "local s='' for i=1,300 do s=s..'local a'..i..'=1 ' end return assert(loadstring(s))()",
+            "main function has more than 200 local variables",
+        ),
+        ("return assert(loadstring(('local a '):rep(300)))()", "main function has more than 200 local variables"),
+        (
             "table.sort({3,1,2,5,4,6,7,8,9,10},function() return true end) error('done')",
+            "invalid order function for sorting",
+        ),
+        (
             "local t={} for i=1,1e5 do t[i]=i%7 end table.sort(t,function(a,b) error('compare') end)",
-        ],
-        "",
-    );
+            "user_script:1: compare",
+        ),
+    ]);
 }
 
 #[test]
@@ -207,15 +246,15 @@ fn every_kind_of_endless_script_can_be_killed() {
 
 #[test]
 fn precompiled_bytecode_is_refused() {
-    fail(
-        &[
-            "return loadstring(string.dump(function() return 1 end))()",
-            "return assert(loadstring('\\27Lua'))()",
-            "return assert(load(function() return '\\27Lua\\81' end))()",
+    fail_each(&[
+        ("return assert(loadstring(string.dump(function() return 1 end)))()", "unexpected symbol near 'char(27)'"),
+        ("return assert(loadstring('\\27Lua'))()", "unexpected symbol near 'char(27)'"),
+        ("return assert(load(function() return '\\27Lua\\81' end))()", "unexpected symbol near 'char(27)'"),
+        (
             "local d=string.dump(function() end) local i=0 return assert(load(function() i=i+1 return d:sub(i,i) end))()",
-        ],
-        "",
-    );
+            "unexpected symbol near 'char(27)'",
+        ),
+    ]);
     let mut engine = engine();
     assert!(engine.compile(b"\x1bLua").is_err());
     assert_eq!(run(&mut engine, "return type(loadstring('\\27Lua'))"), Ok(b"$3\r\nnil\r\n".to_vec()));
@@ -223,39 +262,36 @@ fn precompiled_bytecode_is_refused() {
 
 #[test]
 fn numbers_and_formats_out_of_bounds_are_refused() {
-    fail(
-        &[
-            "return string.format('%999d',1)",
-            "return string.format('%.999f',1)",
-            "return string.format('%99999999999999999999s','x')",
-            "return string.format('%')",
-            "return string.format('%y',1)",
-            "return string.format('%c%c')",
-            "return struct.unpack('i99',('x'):rep(99))",
-            "return struct.unpack('c0','x')",
-            "return struct.unpack('!3i4','xxxxxxxx')",
-            "return struct.pack('i99999999999',1)",
-            "return math.random(0)",
-            "return bit.tohex('x')",
-            "return cjson.decode('1e99999999999999999999x')",
-            "return cjson.decode('\"\\\\ud800')",
-            "return ('x'):byte(1,-1e9,{}) + {}",
-            "return table.concat({{}},',')",
-            "return table.concat({},'x',1,1e9)",
-            "return redis.call()",
-            "return redis.call({})",
-            "return redis.call(unpack({},1,7000))",
-            "return redis.error_reply({})+1",
-            "return redis.setresp(4)",
-            "redis.log(99,'x')",
-            "return tonumber('z',99)",
-            "return setmetatable(_G,{})",
-            "return rawset(_G,'x',1)",
-            "return getmetatable('').__index.rep()",
-            "string.rep=1",
-        ],
-        "",
-    );
+    fail_each(&[
+        ("return string.format('%999d',1)", "invalid format (width or precision too long)"),
+        ("return string.format('%.999f',1)", "invalid format (width or precision too long)"),
+        ("return string.format('%99999999999999999999s','x')", "invalid format (width or precision too long)"),
+        ("return string.format('%')", "bad argument #2 to 'format' (no value)"),
+        ("return string.format('%y',1)", "invalid option '%y' to 'format'"),
+        ("return string.format('%c%c')", "bad argument #2 to 'format' (no value)"),
+        ("return struct.unpack('i99',('x'):rep(99))", "integral size 99 is larger than limit of 32"),
+        ("return struct.unpack('c0','x')", "format 'c0' needs a previous size"),
+        ("return struct.unpack('!3i4','xxxxxxxx')", "alignment 3 is not a power of 2"),
+        ("return struct.pack('i99999999999',1)", "integral size overflow"),
+        ("return math.random(0)", "bad argument #1 to 'random' (interval is empty)"),
+        ("return bit.tohex('x')", "bad argument #1 to 'tohex' (number expected, got string)"),
+        ("return cjson.decode('1e99999999999999999999x')", "Expected the end but found invalid token at character 23"),
+        ("return cjson.decode('\"\\\\ud800')", "Expected value but found invalid unicode escape code at character 2"),
+        ("return ('x'):byte(1,-1e9,{}) + {}", "attempt to perform arithmetic on a nil value"),
+        ("return table.concat({{}},',')", "invalid value (table) at index 1 in table for 'concat'"),
+        ("return table.concat({},'x',1,1e9)", "invalid value (nil) at index 1 in table for 'concat'"),
+        ("return redis.call()", "Please specify at least one argument for this redis lib call"),
+        ("return redis.call({})", "Lua redis lib command arguments must be strings or integers"),
+        ("return redis.call(unpack({},1,7000))", "Lua redis lib command arguments must be strings or integers"),
+        ("return redis.error_reply({})+1", "attempt to perform arithmetic on a table value"),
+        ("return redis.setresp(4)", "RESP version must be 2 or 3."),
+        ("redis.log(99,'x')", "Invalid log level."),
+        ("return tonumber('z',99)", "bad argument #2 to 'tonumber' (base out of range)"),
+        ("return setmetatable(_G,{})", "Attempt to modify a readonly table"),
+        ("return rawset(_G,'x',1)", "Attempt to modify a readonly table"),
+        ("return getmetatable('').__index.rep()", "bad argument #1 to 'rep' (string expected, got no value)"),
+        ("string.rep=1", "Attempt to modify a readonly table"),
+    ]);
 }
 
 #[test]
