@@ -145,7 +145,7 @@ impl Chunks {
 
     /// Defragments the list of chunks, unless a clone shares it.
     pub fn relocate_list(&mut self, relocator: &mut impl Relocator) {
-        let Some(closed) = self.closed.as_mut().and_then(|closed| relocator.arc(closed)) else { return };
+        let Some(closed) = self.closed.as_mut().and_then(Arc::get_mut) else { return };
         // Both conversions keep the allocation.
         let mut list = Vec::from(std::mem::take(&mut closed.chunks));
         relocator.vec(&mut list);
@@ -159,7 +159,7 @@ impl Chunks {
             return;
         }
         let Some(closed) = self.closed.as_mut().and_then(Arc::get_mut) else { return };
-        if let Some(chunk) = relocator.arc(&mut closed.chunks[index]) {
+        if let Some(chunk) = Arc::get_mut(&mut closed.chunks[index]) {
             relocator.bytes(&mut chunk.data);
         }
     }

@@ -56,7 +56,7 @@ impl Labels {
     pub(crate) fn relocate(&mut self, relocator: &mut impl Relocator) {
         /// Bounds the time of a defragmentation step. Further labels stay in place.
         const LABELS_MAX: usize = 256;
-        let Some(labels) = relocator.arc_slice(&mut self.0) else { return };
+        let Some(labels) = Arc::get_mut(&mut self.0) else { return };
         for [name, value] in labels.iter_mut().take(LABELS_MAX) {
             relocator.bytes(name);
             relocator.bytes(value);

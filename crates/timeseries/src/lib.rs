@@ -50,10 +50,8 @@ pub enum Error {
     Line(&'static str),
 }
 
-/// Moves allocations for defragmentation. An `Arc` is moved, and its value returned, only if it is not shared.
+/// Moves allocations for defragmentation. An `Arc` stays in place; only what an unshared one owns is moved.
 pub trait Relocator {
     fn bytes(&mut self, bytes: &mut Box<[u8]>);
     fn vec<T>(&mut self, vec: &mut Vec<T>);
-    fn arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T>;
-    fn arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]>;
 }

@@ -107,16 +107,9 @@ impl Series {
         size_of::<Series>() + self.key.len() + self.labels.heap_bytes() + rules + self.chunks.heap_bytes()
     }
 
-    /// Defragments everything but the chunks. The key stays in place if the label index shares it.
+    /// Defragments everything but the chunks and the names of keys.
     pub fn relocate_metadata(&mut self, relocator: &mut impl Relocator) {
-        relocator.arc_slice(&mut self.key);
-        if let Some(source) = &mut self.source {
-            relocator.arc_slice(source);
-        }
         relocator.vec(&mut self.rules);
-        for rule in &mut self.rules {
-            relocator.arc_slice(&mut rule.destination);
-        }
         self.labels.relocate(relocator);
         self.chunks.relocate_list(relocator);
     }

@@ -5,19 +5,17 @@
 //! runs thus fill up, and the others become empty.
 //!
 //! **Shared allocations never move**: a node that a snapshot or a reply also holds has more than one pointer to it.
+//! The allocation of an `Arc` never moves either, because std does not guarantee its layout.
 //! Deliberately absent: time, and table traversal (`table::defrag`).
 
 use std::alloc::Layout;
 use std::any::Any;
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
-use std::sync::Arc;
 
 use super::alloc::{self, Run, runs_of};
 use super::module::ModuleValue;
 
-/// The size of the two counts that precede the value in the allocation of an `Arc`.
-const COUNTS_BYTES: usize = 2 * size_of::<usize>();
 /// Allocations stay in a run whose utilization exceeds this percentage.
 const FULL_PERCENT: usize = 90;
 /// The window of each size class's moving average, in allocations.
@@ -141,63 +139,6 @@ impl Mover {
         }
     }
 
-    /// Moves the value of an `Arc`, and returns mutable access to it. None if it is shared.
-    pub(crate) fn relocate_arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
-        const { assert!(align_of::<T>() <= align_of::<usize>()) };
-        Arc::get_mut(arc)?;
-        if !has_known_layout(arc) {
-            return Arc::get_mut(arc);
-        }
-        let owner = std::ptr::from_mut(arc);
-        // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
-        unsafe {
-            let old = Arc::into_raw(owner.read());
-            let new = self.relocate_counted(old.cast(), size_of::<T>());
-            owner.write(Arc::from_raw(new.cast::<T>()));
-        }
-        Arc::get_mut(arc)
-    }
-
-    /// Like `relocate_arc`, for a slice.
-    pub(crate) fn relocate_arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]> {
-        const { assert!(align_of::<T>() <= align_of::<usize>()) };
-        let slice = Arc::get_mut(arc)?;
-        let len = slice.len();
-        let bytes = size_of_val(slice);
-        if len == 0 {
-            // An empty slice may be a static instead of an allocation.
-            return None;
-        }
-        if !has_known_layout(arc) {
-            return Arc::get_mut(arc);
-        }
-        let owner = std::ptr::from_mut(arc);
-        // SAFETY: the `Arc` is unique. It is read out and written back, and nothing in between can fail.
-        unsafe {
-            let old = Arc::into_raw(owner.read());
-            let new = self.relocate_counted(old.cast(), bytes);
-            owner.write(Arc::from_raw(std::ptr::slice_from_raw_parts(new.cast::<T>(), len)));
-        }
-        Arc::get_mut(arc)
-    }
-
-    /// Moves the allocation of an `Arc`, and returns the current address of its value. Cloning the value instead would
-    /// allocate from the thread's cache, which holds regions of the sparse runs.
-    ///
-    /// # Safety
-    /// `value` must come from `Arc::into_raw` of a unique `Arc`, whose value has `bytes` bytes and at most the
-    /// alignment of a word. The `Arc` must satisfy `has_known_layout`.
-    unsafe fn relocate_counted(&mut self, value: *const u8, bytes: usize) -> *const u8 {
-        // SAFETY: std allocates a `repr(C)` struct of two counts and the value. The caller has checked the value's
-        // offset, and a test below checks the size.
-        unsafe {
-            let layout = Layout::from_size_align_unchecked(COUNTS_BYTES + bytes, align_of::<usize>()).pad_to_align();
-            let old = NonNull::new_unchecked(value.cast_mut()).sub(COUNTS_BYTES);
-            let new = self.relocate(old, layout);
-            new.add(COUNTS_BYTES).as_ptr()
-        }
-    }
-
     /// Moves a boxed value. Nothing in it may point to itself.
     pub(super) fn relocate_box<T>(&mut self, boxed: &mut Box<T>) {
         const { assert!(size_of::<T>() > 0 && align_of::<T>() <= 8) };
@@ -264,15 +205,6 @@ impl NodePlace {
     }
 }
 
-/// Does the value begin `COUNTS_BYTES` after the address that the `Arc` stores? std does not promise that, so a build
-/// with another layout leaves the allocation in place.
-fn has_known_layout<T: ?Sized>(arc: &Arc<T>) -> bool {
-    const { assert!(size_of::<Arc<T>>() == size_of::<*const T>()) };
-    // SAFETY: the `Arc` consists of one pointer, so its first word is initialized. The copy is never dereferenced.
-    let start: *const u8 = unsafe { std::mem::transmute_copy(arc) };
-    Arc::as_ptr(arc).addr().wrapping_sub(start.addr()) == COUNTS_BYTES
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -284,20 +216,6 @@ mod tests {
     use crate::storage::stream::{ConsumerGroup, NodeLimits as StreamLimits, Stream, StreamId};
     use crate::storage::zset::Zset;
     use crate::storage::{Object, Shared};
-
-    #[test]
-    fn an_arc_is_moved_with_its_counts_unless_it_is_shared() {
-        let mut mover = Mover::of_everything();
-        let balance = alloc::thread_balance();
-        let mut arc: Arc<[u8]> = Arc::from([7; 48]);
-        assert!(cfg!(miri) || alloc::thread_balance() - balance == 64, "the counts take two words");
-        let clone = arc.clone();
-        assert!(mover.relocate_arc_slice(&mut arc).is_none());
-        drop(clone);
-        assert_eq!(mover.relocate_arc_slice(&mut arc).unwrap(), [7; 48]);
-        assert_eq!(mover.relocate_arc(&mut Arc::new(5_u8)), Some(&mut 5));
-        assert_eq!(mover.moved, 2);
-    }
 
     fn number_of_steps(object: &mut Object, mover: &mut Mover) -> usize {
         let (mut place, mut steps) = (Some(NodePlace::default()), 0);

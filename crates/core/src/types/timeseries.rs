@@ -1,7 +1,5 @@
 //! Makes the `Series` of `russet-timeseries` a value type.
 
-use std::sync::Arc;
-
 use russet_timeseries::{Relocator, Series, rdb};
 
 use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
@@ -79,14 +77,6 @@ impl Relocator for SeriesMover<'_> {
 
     fn vec<T>(&mut self, vec: &mut Vec<T>) {
         self.0.relocate_vec(vec);
-    }
-
-    fn arc<'a, T>(&mut self, arc: &'a mut Arc<T>) -> Option<&'a mut T> {
-        self.0.relocate_arc(arc)
-    }
-
-    fn arc_slice<'a, T>(&mut self, arc: &'a mut Arc<[T]>) -> Option<&'a mut [T]> {
-        self.0.relocate_arc_slice(arc)
     }
 }
 

@@ -1,13 +1,13 @@
 //! Builds a document from its values in document order. The decoders use it, and limit the depth themselves.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::document::Node;
 use super::packed::{self, HEADER_BYTES};
 use super::tree::{self, Child, Tree};
 use super::value::Form;
 use super::{Container, Document, Kind, Value};
+use crate::storage::Shared;
 
 /// Builds a document from a sequence of calls. A scalar is added by `scalar`. A container is added by `open`, then an
 /// optional `name`, a value and `end_item` for each item, and finally `close`.
@@ -114,7 +114,7 @@ impl Builder {
         self.bytes.truncate(open.start);
         let tree = Tree::new(open.kind, open.leaves);
         let is_valid = tree.has_unique_names();
-        let container = Document(Node::Tree(Arc::new(tree)));
+        let container = Document(Node::Tree(Shared::new(tree)));
         if is_valid { self.large = Some(container) } else { self.add_without_repeats(&container) }
     }
 

@@ -4,11 +4,11 @@
 //! that begin within one range of offsets. If the document changes between steps, nodes may be skipped or revisited.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::Document;
 use super::document::Node;
 use super::tree::Child;
+use crate::storage::Shared;
 use crate::storage::mover::{Mover, NodePlace};
 
 const STEP_BYTES: usize = 32 * 1024;
@@ -37,7 +37,7 @@ impl Step<'_> {
             _ if !self.offsets.contains(&offset) => {}
             Node::Packed(bytes) => self.mover.relocate_slice(bytes),
             Node::String(string) => {
-                if let Some(bytes) = self.mover.relocate_arc(string) {
+                if let Some(bytes) = string.relocate(self.mover) {
                     self.mover.relocate_vec(bytes);
                 }
             }
@@ -64,8 +64,8 @@ impl Step<'_> {
         let begins_in_step = self.offsets.contains(&offset);
         match child {
             Child::Run { items, .. } => {
-                if begins_in_step {
-                    self.mover.relocate_arc_slice(items);
+                if begins_in_step && let Some(bytes) = items.relocate(self.mover) {
+                    self.mover.relocate_slice(bytes);
                 }
             }
             Child::Single(single) => {
@@ -83,7 +83,7 @@ impl Step<'_> {
     }
 
     /// Moves a node if it begins within this step, and returns its content. None if it is shared.
-    fn enter<'n, T>(&mut self, node: &'n mut Arc<T>, offset: usize) -> Option<&'n mut T> {
-        if self.offsets.contains(&offset) { self.mover.relocate_arc(node) } else { Arc::get_mut(node) }
+    fn enter<'n, T>(&mut self, node: &'n mut Shared<T>, offset: usize) -> Option<&'n mut T> {
+        if self.offsets.contains(&offset) { node.relocate(self.mover) } else { node.get_mut() }
     }
 }

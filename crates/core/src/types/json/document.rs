@@ -1,12 +1,12 @@
 //! An owned JSON value, and its primitive mutations. Callers must check types, positions and the nesting depth first.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::builder::Builder;
 use super::tree::{self, ItemChange, NewItem, Tree};
 use super::value::Form;
 use super::{Container, Kind, Location, Value, packed};
+use crate::storage::Shared;
 
 /// A document, or a value that is being moved into or out of one. A clone copies at most `packed::BYTES_MAX` bytes.
 #[derive(Clone)]
@@ -15,8 +15,8 @@ pub struct Document(pub(super) Node);
 #[derive(Clone)]
 pub(super) enum Node {
     Packed(Box<[u8]>),
-    String(Arc<Vec<u8>>),
-    Tree(Arc<Tree>),
+    String(Shared<Vec<u8>>),
+    Tree(Shared<Tree>),
 }
 
 /// The location of a value to change, and an index by which the caller identifies it.
@@ -91,14 +91,14 @@ impl Document {
             }
         }
         tree::push_runs(&mut leaves, Kind::Array, &pending);
-        self.0 = Node::Tree(Arc::new(Tree::new(Kind::Array, leaves)));
+        self.0 = Node::Tree(Shared::new(Tree::new(Kind::Array, leaves)));
         self.pack_if_small();
     }
 
     /// Appends to a string, and returns its new length in bytes.
     pub fn append_string(&mut self, suffix: &[u8]) -> usize {
         if let Node::String(bytes) = &mut self.0 {
-            Arc::make_mut(bytes).extend_from_slice(suffix);
+            Shared::make_mut(bytes).extend_from_slice(suffix);
             return bytes.len();
         }
         let joined = [self.value().as_string().expect("a string"), suffix].concat();
@@ -156,7 +156,7 @@ impl Document {
                 inner.first().map(|(location, _)| location[depth])
             };
             if let Node::Tree(tree) = &mut self.0 {
-                Arc::make_mut(tree).edit(position, edit_next);
+                Shared::make_mut(tree).edit(position, edit_next);
                 self.pack_if_small();
             } else {
                 *self = self.edited(position, edit_next);
@@ -177,12 +177,12 @@ impl Document {
             ));
         }
         tree::push_runs(&mut leaves, kind, &items);
-        Document(Node::Tree(Arc::new(Tree::new(kind, leaves))))
+        Document(Node::Tree(Shared::new(Tree::new(kind, leaves))))
     }
 
     fn splice(&mut self, range: Range<usize>, item: Option<NewItem<'_>>) {
         if let Node::Tree(tree) = &mut self.0 {
-            Arc::make_mut(tree).splice(range, item);
+            Shared::make_mut(tree).splice(range, item);
             self.pack_if_small();
         } else {
             *self = self.spliced(range, item);
@@ -214,7 +214,7 @@ impl Document {
         tree::push_runs(&mut leaves, kind, items);
         let mut tree = Tree::new(kind, leaves);
         tree.splice(range, item);
-        Document(Node::Tree(Arc::new(tree)))
+        Document(Node::Tree(Shared::new(tree)))
     }
 
     /// Converts a tree back to the packed form if it has become small. The thresholds are far below those for becoming
@@ -237,7 +237,7 @@ impl From<Value<'_>> for Document {
             Value::Array(Container(Form::Tree(tree))) | Value::Object(Container(Form::Tree(tree))) => {
                 Node::Tree(tree.clone())
             }
-            Value::String(bytes) if !packed::fits(1, bytes.len()) => Node::String(Arc::new(bytes.to_vec())),
+            Value::String(bytes) if !packed::fits(1, bytes.len()) => Node::String(Shared::new(bytes.to_vec())),
             _ => {
                 let mut bytes = Vec::with_capacity(value.size());
                 packed::write_value(&mut bytes, value);

@@ -4,15 +4,15 @@
 //! by name, whose items map each name to its position. No order depends on a hash, so no input can degrade a lookup.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::document::Node;
 use super::{Document, Kind, Number, Value, packed};
+use crate::storage::Shared;
 
 /// The maximum number of children of a branch.
 const FANOUT: usize = 32;
-/// The size of the two reference counts of an `Arc`.
-const ARC_BYTES: usize = 2 * size_of::<usize>();
+/// The size of the header of a `Shared`.
+const SHARED_BYTES: usize = 8;
 
 /// The name and value of an item that is about to be stored.
 pub(super) type NewItem<'a> = (&'a [u8], Document);
@@ -38,9 +38,9 @@ pub(super) struct Branch {
 
 #[derive(Clone)]
 pub(super) enum Child {
-    Run { len: u16, items: Arc<[u8]> },
-    Single(Arc<(Box<[u8]>, Document)>),
-    Branch(Arc<Branch>),
+    Run { len: u16, items: Shared<Box<[u8]>> },
+    Single(Shared<(Box<[u8]>, Document)>),
+    Branch(Shared<Branch>),
 }
 
 impl Tree {
@@ -64,7 +64,7 @@ impl Tree {
 
     /// Bytes of all allocations, without the allocator's rounding.
     pub(super) fn size(&self) -> usize {
-        ARC_BYTES + size_of::<Tree>() + self.items.size + self.names.size
+        SHARED_BYTES + size_of::<Tree>() + self.items.size + self.names.size
     }
 
     /// Returns the item at `position`, the packed items that follow it in its leaf, and the number of all these items,
@@ -117,7 +117,7 @@ impl Tree {
                 leaves
             }
             Child::Single(mut single) => {
-                let (name, value) = Arc::make_mut(&mut single);
+                let (name, value) = Shared::make_mut(&mut single);
                 change(value);
                 if matches!(value.0, Node::Packed(_)) && name.len() <= packed::BYTES_MAX {
                     return splice_run(kind, &[], 0, 0, Some((name, value.clone())));
@@ -147,7 +147,7 @@ impl Branch {
     }
 
     fn into_child(self) -> Child {
-        Child::Branch(Arc::new(self))
+        Child::Branch(Shared::new(self))
     }
 
     fn recount(&mut self) {
@@ -227,7 +227,7 @@ impl Branch {
     /// Like `update`, and adjusts the height of the tree.
     fn update_root(&mut self, position: usize, replace: &mut dyn FnMut(Child, usize) -> Vec<Child>) {
         if self.children.is_empty() {
-            self.children.push(Child::Run { len: 0, items: Arc::default() });
+            self.children.push(Child::Run { len: 0, items: Shared::default() });
         }
         self.update(position, replace);
         if let Some(right) = self.split() {
@@ -242,7 +242,7 @@ impl Branch {
     fn update(&mut self, position: usize, replace: &mut dyn FnMut(Child, usize) -> Vec<Child>) {
         let (index, offset) = self.locate(position);
         if let Child::Branch(branch) = &mut self.children[index] {
-            let branch = Arc::make_mut(branch);
+            let branch = Shared::make_mut(branch);
             branch.update(offset, replace);
             if let Some(right) = branch.split() {
                 self.children.insert(index + 1, right);
@@ -271,7 +271,7 @@ impl Branch {
 impl Child {
     /// The leaf of an item whose name or value is large.
     pub(super) fn single(name: &[u8], value: Document) -> Child {
-        Child::Single(Arc::new((name.into(), value)))
+        Child::Single(Shared::new((name.into(), value)))
     }
 
     fn len(&self) -> usize {
@@ -283,9 +283,9 @@ impl Child {
     }
 
     pub(super) fn size(&self) -> usize {
-        ARC_BYTES
+        SHARED_BYTES
             + match self {
-                Child::Run { items, .. } => items.len(),
+                Child::Run { items, .. } => size_of::<Box<[u8]>>() + items.len(),
                 Child::Single(single) => size_of_val(&**single) + single.0.len() + single.1.size(),
                 Child::Branch(branch) => size_of::<Branch>() + branch.size,
             }
@@ -306,11 +306,11 @@ impl Child {
                 if packed::fits(usize::from(*len + right_len), items.len() + right_items.len()) =>
             {
                 *len += right_len;
-                *items = [&items[..], right_items].concat().into();
+                *items = Shared::new([&items[..], right_items].concat().into());
                 true
             }
             (Child::Branch(left), Child::Branch(right)) if left.children.len() + right.children.len() <= FANOUT / 2 => {
-                let left = Arc::make_mut(left);
+                let left = Shared::make_mut(left);
                 left.children.extend_from_slice(&right.children);
                 left.recount();
                 true
@@ -340,7 +340,7 @@ pub(super) fn push_runs(leaves: &mut Vec<Child>, kind: Kind, mut items: &[u8]) {
             rest = next;
             len += 1;
         }
-        leaves.push(Child::Run { len: len as u16, items: items[..items.len() - rest.len()].into() });
+        leaves.push(Child::Run { len: len as u16, items: Shared::new(items[..items.len() - rest.len()].into()) });
         items = rest;
     }
 }

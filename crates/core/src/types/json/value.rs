@@ -1,9 +1,8 @@
 //! The read-only view of a document or of any value in it.
 
-use std::sync::Arc;
-
 use super::tree::Tree;
 use super::{Budget, Error, Number, packed};
+use crate::storage::Shared;
 
 /// A borrowed JSON value.
 #[derive(Clone, Copy)]
@@ -31,7 +30,7 @@ pub struct Container<'a>(pub(super) Form<'a>);
 #[derive(Clone, Copy)]
 pub(super) enum Form<'a> {
     Packed { kind: Kind, len: u16, items: &'a [u8] },
-    Tree(&'a Arc<Tree>),
+    Tree(&'a Shared<Tree>),
 }
 
 /// The names and values of a container's items, in order.

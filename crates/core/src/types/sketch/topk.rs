@@ -289,14 +289,7 @@ impl Sketch for TopK {
     }
 
     fn defragment(&mut self, mover: &mut Mover) {
-        /// Bounds the duration of one step.
-        const NAMES_MAX: usize = 1000;
         self.cells.defragment(mover);
         mover.relocate_slice(&mut self.heap);
-        for entry in self.heap.iter_mut().take(NAMES_MAX) {
-            if let Some(name) = &mut entry.name {
-                mover.relocate_arc_slice(name);
-            }
-        }
     }
 }
