@@ -167,15 +167,15 @@ impl Value {
         /// A key's header, and its share of the key table and of the expiry index.
         const HEADER_BYTES: u64 = 16;
         const INDEX_BYTES: u64 = 24;
-        /// The header of a string that is written in pieces, which is never stored together with its key.
+        /// The header of a string that is not stored together with its key, because it is long or written in pieces.
         const BUFFER_HEADER_BYTES: u64 = 80;
         // Allocators have four sizes between powers of two.
         let allocation = |bytes: u64| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16));
         let key = self.key.len() as u64 + HEADER_BYTES;
         let length = self.length.min(u64::MAX / 8);
         let separate = allocation(key + HEADER_BYTES) + allocation(length);
-        let may_have_pieces = length > PAGE_BYTES_MIN;
-        let own = if may_have_pieces { separate + BUFFER_HEADER_BYTES } else { separate.min(allocation(key + length)) };
+        let is_separate = length > PAGE_BYTES_MIN.min(crate::types::string::INLINE_MAX as u64);
+        let own = if is_separate { separate + BUFFER_HEADER_BYTES } else { separate.min(allocation(key + length)) };
         (if self.usage > 0 { self.usage } else { own }).saturating_add(INDEX_BYTES)
     }
 

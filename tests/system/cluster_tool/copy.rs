@@ -309,7 +309,7 @@ fn a_copy_completes_in_the_smallest_target_that_its_plan_accepts() {
     const STEP_BYTES: usize = 16 << 10;
     let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     // Values of 10,000 bytes are copied in pieces.
-    for (target, value_bytes) in [(RUSSET, 10_000), (RUSSET, 4000), (&redis, 1024)] {
+    for (target, value_bytes) in [(RUSSET, 10_000), (RUSSET, 5000), (RUSSET, 4000), (&redis, 1024)] {
         let mut lab = Lab::new();
         start(&mut lab, 0..1, RUSSET, DEBUG);
         start(&mut lab, 1..2, target, &format!("{DEBUG}{SMALL}"));
