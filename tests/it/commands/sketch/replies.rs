@@ -587,3 +587,13 @@ fn settings_are_the_defaults_of_new_filters() {
         "bktsize:4 buckets:16 items:1 deletes:0 filters:1 max_iterations:9 expansion:4""#,
     ));
 }
+
+#[test]
+fn the_total_of_a_count_min_sketch_saturates() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    node.ask("CMS.INITBYDIM s 100 2");
+    for item in ["a", "b", "c"] {
+        node.ask(&format!("CMS.INCRBY s {item} {}", i64::MAX));
+    }
+    assert!(node.ask("CMS.INFO s").contains(&format!("count (int) {}", i64::MAX)));
+}

@@ -14,6 +14,8 @@ use crate::storage::paged::PagedBytes;
 
 use super::{Budget, CreateError, Sketch};
 
+/// The total saturates at the largest integer of a reply.
+const TOTAL_MAX: u64 = i64::MAX as u64;
 /// The maximum number of rows. Each row costs one hash per item.
 pub const DEPTH_MAX: u64 = 65_535;
 /// The default size of a counter, in bytes.
@@ -78,7 +80,7 @@ impl CountMin {
 
     /// The sum of all increments.
     pub fn total(&self) -> u64 {
-        self.total
+        self.total.min(TOTAL_MAX)
     }
 
     /// Like `estimate`, but at most `u32::MAX`.
@@ -109,7 +111,7 @@ impl CountMin {
         if !saturates && !(0..self.depth).all(fits) {
             return None;
         }
-        self.total = self.total.wrapping_add_signed(increment);
+        self.total = self.total().saturating_add_signed(increment).min(TOTAL_MAX);
         let mut least = count_max;
         for row in 0..self.depth {
             let offset = self.offset(item, row);
@@ -133,7 +135,7 @@ impl CountMin {
         let total = others.iter().try_fold(i128::from(self.total) * i128::from(own_weight), |sum, (source, weight)| {
             sum.checked_add(i128::from(source.total) * i128::from(*weight))
         });
-        let total = total.and_then(|total| u64::try_from(total).ok()).ok_or(MergeOverflow)?;
+        let total = total.and_then(|total| u64::try_from(total.min(TOTAL_MAX.into())).ok()).ok_or(MergeOverflow)?;
         match self.cell_size {
             1 => self.merge_cells::<1>(own_weight, others),
             2 => self.merge_cells::<2>(own_weight, others),
