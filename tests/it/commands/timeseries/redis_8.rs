@@ -146,3 +146,21 @@ fn the_mean_of_the_largest_numbers_is_finite() {
         }
     }
 }
+
+#[test]
+fn a_reader_in_a_transaction_fails_only_if_it_would_wait() {
+    check(&recorded(
+        "
+        > TS.ADD a 1 1
+        (int) 1
+        > MULTI
+        OK
+        > TS.READ a - BLOCK 0 1
+        QUEUED
+        > TS.READ a - BLOCK 0 2
+        QUEUED
+        > EXEC
+        [[[(int) 1 1]] (error) ERR TSDB: blocking TS.READ (with BLOCK) is not allowed inside MULTI, EVAL, or a deny-blocking context]
+        ",
+    ));
+}

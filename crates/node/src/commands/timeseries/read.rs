@@ -176,10 +176,14 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
         time => arguments::natural(time).ok_or(Error::Text("invalid timestamp"))?,
     };
     if let Some((timeout_ms, count_min)) = wait
-        && !cx.deny_blocking
         && from <= TIME_MAX
         && series.is_none_or(|series| series.tail(from).1 < count_min)
     {
+        if cx.deny_blocking {
+            return Err(Error::Text(
+                "blocking TS.READ (with BLOCK) is not allowed inside MULTI, EVAL, or a deny-blocking context",
+            ));
+        }
         let count_max = count.unwrap_or(i64::MAX as usize);
         let decimal = |number: &dyn ToString| number.to_string().as_bytes().to_vec();
         // The BLOCK clause must come last. At the timeout or the key's deletion, `dispatch::unblock` removes it and runs
