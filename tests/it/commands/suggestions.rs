@@ -17,7 +17,9 @@ fn completions_are_ranked_by_score_and_length() {
         > FT.SUGADD s he 0.1
         (int) 4
         > FT.SUGADD s hex 0
-        (int) 4
+        (int) 5
+        > FT.SUGDEL s hex
+        (int) 1
         > FT.SUGADD s hello 2 INCR
         (int) 4
         > FT.SUGGET s HEL WITHSCORES WITHPAYLOADS

@@ -72,3 +72,15 @@ fn only_expired_idempotency_records_are_freed_on_an_idle_server() {
     await_release(&mut conn, before);
     assert_eq!(conn.ask_inline("XADD lasting IDMP producer id * field 1"), first_id);
 }
+
+#[test]
+fn a_suggestion_dictionary_shrinks_when_most_texts_are_deleted() {
+    let (_server, mut conn) = start("");
+    let empty = conn.info("used_memory");
+    execute(&mut conn, (0..200_000).map(|n| format!("FT.SUGADD s text{n} 1")));
+    let full = conn.info("used_memory") - empty;
+    execute(&mut conn, (0..200_000).filter(|n| n % 20 > 0).map(|n| format!("FT.SUGDEL s text{n}")));
+    let left = conn.info("used_memory") - empty;
+    assert!(left < full / 5, "{left} of {full} bytes");
+    assert_eq!(conn.ask(&["FT.SUGGET", "s", "text", "MAX", "20000"]).texts().len(), 10_000);
+}

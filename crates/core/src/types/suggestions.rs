@@ -50,9 +50,9 @@ impl Suggestions {
     }
 
     /// Sets the weight of a text, or with `increments` adds to it. An empty payload keeps the old one. Returns false if
-    /// the text is ignored, because it is empty, too long or has no weight.
+    /// the text is ignored, because it is empty or too long.
     pub fn add(&mut self, text: &[u8], weight: f32, increments: bool, payload: &[u8]) -> bool {
-        if weight == 0.0 || text.len() > 4 * TEXT_CHARS_LIMIT || !(1..TEXT_CHARS_LIMIT).contains(&chars(text)) {
+        if text.len() > 4 * TEXT_CHARS_LIMIT || !(1..TEXT_CHARS_LIMIT).contains(&chars(text)) {
             return false;
         }
         let folded = fold(text);
@@ -95,11 +95,17 @@ impl Suggestions {
             return false;
         }
         let pages = self.pages.make_mut();
-        self.heap_bytes -= pages[page].make_mut().remove(at).memory_bytes();
+        let entries = pages[page].make_mut();
+        self.heap_bytes -= entries.remove(at).memory_bytes();
         self.len -= 1;
-        if pages[page].is_empty() {
+        shrink_if_half_empty(entries);
+        if entries.is_empty() {
             pages.remove(page);
+        } else if page > 0 && pages[page - 1].len() + pages[page].len() <= PAGE_ENTRIES_MAX / 2 {
+            let mut merged = pages.remove(page);
+            pages[page - 1].make_mut().append(merged.make_mut());
         }
+        shrink_if_half_empty(pages);
         true
     }
 
@@ -229,13 +235,16 @@ fn load(fields: &mut dyn FieldReader, version: u64, _: u64) -> Result<Box<dyn Mo
         if version >= 2 {
             fields.number()?;
         }
-        // Increments can sum to zero, which `add` ignores as a first weight.
-        let steps: &[f32] = if weight as f32 == 0.0 { &[1.0, -1.0] } else { &[weight as f32] };
-        for (index, weight) in steps.iter().enumerate() {
-            suggestions.add(text, *weight, index > 0, payload.map_or(&[], |parts| parts.1));
-        }
+        let increments = false;
+        suggestions.add(text, weight as f32, increments, payload.map_or(&[], |parts| parts.1));
     }
     Ok(Box::new(suggestions))
+}
+
+fn shrink_if_half_empty<T>(items: &mut Vec<T>) {
+    if items.len() < items.capacity() / 2 {
+        items.shrink_to(items.len() + items.len() / 4);
+    }
 }
 
 fn fold(text: &[u8]) -> String {

@@ -79,6 +79,7 @@ fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
     cx.check_replicas(Feature::TimeSeriesOrSuggestions, "Suggestions")?;
     let add =
         |suggestions: &mut Suggestions| (suggestions.add(cx.argv[2], weight, increments, payload), suggestions.count());
+    let old_count = cx.db.view(key).and_then(Suggestions::of).map_or(0, Suggestions::count);
     let (has_changed, count) = match cx.db.lookup_write(key) {
         Some(mut entry) => add(module::write(&mut entry).ok_or(CommandError::WrongType)?),
         None => {
@@ -92,6 +93,12 @@ fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
     };
     if has_changed {
         cx.db.modified(key);
+    }
+    let is_new = count > old_count;
+    if has_changed && weight == 0.0 && (is_new || !increments) {
+        // Russet 0.5.0 ignores a score of zero, unless increments sum to it.
+        cx.propagate_as(&[b"FT.SUGADD", key, cx.argv[2], b"1", b"PAYLOAD", payload]);
+        cx.propagate_as(&[b"FT.SUGADD", key, cx.argv[2], b"-1", b"INCR"]);
     }
     cx.reply.int(count as i64);
     Ok(Outcome::Done)
