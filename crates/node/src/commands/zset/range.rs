@@ -310,6 +310,12 @@ impl<'a> Bounds<'a> {
             }
         }
     }
+
+    /// Could a replica find other ranks? A lexicographic range is unspecified unless all scores are equal.
+    fn depends_on_encoding(self, zset: ZsetRef<'_>) -> bool {
+        let first_score = |direction| zset.range(0..zset.len(), direction).next().map(|(_, score)| score);
+        matches!(self, Bounds::Lex(..)) && first_score(Direction::Forward) != first_score(Direction::Backward)
+    }
 }
 
 /// Parses a score bound; a leading `(` makes it exclusive. As with `strtod`, an empty string is zero and an overflow is
@@ -499,14 +505,27 @@ fn zrangestore(cx: &mut DataContext<'_>) -> CommandResult {
     let members: Vec<(f64, Vec<u8>)> = match lookup(&mut cx.db, cx.argv[2])? {
         None => Vec::new(),
         Some(zset) => {
-            let members = zset.range(request.ranks(zset), Direction::Forward);
+            let ranks = request.ranks(zset);
+            let members = zset.range(ranks.clone(), Direction::Forward);
             let mut digits = itoa::Buffer::new();
-            members.map(|(member, score)| (score, member.as_bytes(&mut digits).to_vec())).collect()
+            let members = members.map(|(member, score)| (score, member.as_bytes(&mut digits).to_vec())).collect();
+            if request.bounds.depends_on_encoding(zset) {
+                propagate_by_rank(cx, &cx.argv[..3], &ranks);
+            }
+            members
         }
     };
     store_sorted(cx, cx.argv[1], &members, "zrangestore");
     cx.reply.int(members.len() as i64);
     Ok(Outcome::Done)
+}
+
+/// Propagates `command`, followed by the first and the last of `ranks`.
+fn propagate_by_rank(cx: &mut DataContext<'_>, command: &[&[u8]], ranks: &Range<usize>) {
+    let (first, last) = if ranks.is_empty() { (1, 0) } else { (ranks.start, ranks.end - 1) };
+    let first = first.to_string();
+    let last = last.to_string();
+    cx.propagate_as(&[command, &[first.as_bytes(), last.as_bytes()]].concat());
 }
 
 /// Stores these sorted members under a key, or deletes the key if there are none.
@@ -551,9 +570,13 @@ fn remove_range(cx: &mut DataContext<'_>, by: By, event: &'static str) -> Comman
     let removed = match cx.db.lookup_write(key) {
         None => 0,
         Some(mut entry) => {
-            let ranks = ZsetRef::of(entry.read()).map(|zset| bounds.ranks(zset, Direction::Forward));
-            let ranks = ranks.ok_or(CommandError::WrongType)?;
+            let zset = ZsetRef::of(entry.read()).ok_or(CommandError::WrongType)?;
+            let ranks = bounds.ranks(zset, Direction::Forward);
+            let depends_on_encoding = bounds.depends_on_encoding(zset);
             zset::remove_range(&mut entry, ranks.clone());
+            if depends_on_encoding && !ranks.is_empty() {
+                propagate_by_rank(cx, &[b"ZREMRANGEBYRANK", key], &ranks);
+            }
             ranks.len()
         }
     };
