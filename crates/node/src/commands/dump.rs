@@ -255,6 +255,8 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if options.replace && cx.db.peek(key).is_some_and(|old| old.is_blessed()) {
         entry.edit().set_blessed(true);
     }
+    let type_ = entry.read().value_type();
+    let replaced = cx.db.view(key).map(EntryRef::value_type);
     let had = options.replace && cx.db.delete(key);
     if expire.is_some_and(|at| at != cx.now.0 && cx.has_passed(at)) {
         cx.db.invalidate_missing(key);
@@ -290,6 +292,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     }
     cx.db.modified(key);
     cx.db.notify(Notify::GENERIC, "restore", key);
+    super::generic::notify_replaced(&mut cx.db, key, replaced, type_);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

@@ -136,7 +136,13 @@ fn bytes_of(entry: Option<EntryRef<'_>>) -> Result<Option<Cow<'_, [u8]>>, Comman
 
 /// Stores a HyperLogLog. An existing key keeps its expiry.
 fn store(cx: &mut DataContext<'_>, key: &[u8], bytes: &[u8]) {
-    cx.db.set_key(key, Type::String, bitmap::new_bytes(bytes), KeepTtl::Keep);
+    let value = bitmap::new_bytes(bytes);
+    if let Some(mut entry) = cx.db.lookup_write(key) {
+        entry.replace_value(Type::String, value);
+        entry.set_raw(true);
+        return;
+    }
+    cx.db.set_key(key, Type::String, value, KeepTtl::Keep);
     if let Some(mut entry) = cx.db.lookup_write(key) {
         entry.set_raw(true);
     }

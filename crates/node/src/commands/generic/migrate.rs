@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::commit::CommitEpoch;
+use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::context::{self, Args};
@@ -94,7 +95,14 @@ fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
     let client = cx.client;
     let db = cx.server.clients.get(client).map(|client| client.db).unwrap_or_default();
     let mut seen = BTreeSet::new();
-    keys.retain(|key| seen.insert(*key) && cx.server.keyspace.db(db).exists(key));
+    keys.retain(|key| {
+        let mut db = cx.server.keyspace.db(db);
+        let exists = db.exists(key);
+        if !exists {
+            db.notify(Notify::KEY_MISS, "keymiss", key);
+        }
+        exists && seen.insert(*key)
+    });
     if keys.is_empty() {
         cx.reply.simple("NOKEY");
         return Ok(Outcome::Done);

@@ -297,7 +297,7 @@ fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandEr
 }
 
 /// Emits the keyspace events for an overwritten value, if there was one.
-fn notify_replaced(db: &mut Db<'_>, key: &[u8], replaced: Option<Type>, type_: Type) {
+pub(super) fn notify_replaced(db: &mut Db<'_>, key: &[u8], replaced: Option<Type>, type_: Type) {
     let Some(replaced) = replaced else { return };
     db.notify(Notify::OVERWRITTEN, "overwritten", key);
     if replaced != type_ {
