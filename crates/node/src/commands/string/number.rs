@@ -417,6 +417,8 @@ fn finish_increx(
     };
     reply_number(cx, new);
     reply_number(cx, by);
+    let had_expiry = cx.db.view(key).is_some_and(|entry| entry.expire_at().is_some());
+    let at = if options.only_without_expiry && had_expiry { None } else { at };
     if at.is_some_and(|at| cx.has_passed(at)) {
         let had = cx.db.delete(key);
         if had {
@@ -440,11 +442,10 @@ fn finish_increx(
             (text.as_str(), "incrbyfloat")
         }
     };
-    let had_expiry = cx.db.view(key).is_some_and(|entry| entry.expire_at().is_some());
     cx.db.modified(key);
     cx.db.notify(Notify::STRING, event, key);
     match at {
-        Some(at) if !(options.only_without_expiry && had_expiry) => {
+        Some(at) => {
             cx.db.set_expire(key, Some(at));
             cx.db.notify(Notify::GENERIC, "expire", key);
             let at = at.to_string();
