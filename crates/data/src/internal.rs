@@ -6,6 +6,7 @@ pub use crate::keyspace::capacity::shrink_keyspace_tables;
 pub use crate::keyspace::idempotency::free_idempotency_records;
 pub use crate::keyspace::size_histograms::SizeHistograms;
 pub use crate::persistence::aof::successor::Successor;
+pub use crate::persistence::claims::lock_file::DeferredClaim;
 pub use crate::persistence::rdb::redis_8_12::{
     COMMANDS_IN_RDB, FEATURES_FIELD, VERSION_REDIS_8_12, dump_with_blessing, features_field, is_intact_payload,
     is_newer_payload,

@@ -18,7 +18,8 @@ use crate::persistence::aof::loader::AofSource;
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::aof::successor::Successor;
 use crate::persistence::aof::writer::Writer;
-use crate::persistence::claims::Claims;
+use crate::persistence::claims::lock_file::DeferredClaim;
+use crate::persistence::claims::{Claimant, Claims};
 use crate::persistence::last_run::RunFiles;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
@@ -55,6 +56,7 @@ russet_core::workspace_methods! {
         fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
     }
     ClaimsMethods for Claims {
+        fn claim_for_writer(self: &mut Self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String>;
         fn holds_rdb(self: &Self) -> bool;
     }
     CommandBatchMethods for CommandBatch {

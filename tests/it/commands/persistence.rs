@@ -348,7 +348,7 @@ fn a_save_right_after_a_cancelled_one_is_in_progress_at_once() {
 }
 
 #[test]
-fn a_snapshot_waits_until_the_buffers_of_the_previous_one_are_released() {
+fn a_cancelled_snapshot_releases_its_buffers_without_its_writer() {
     let mut node = TestNode::new(&[("save", ""), ("appendonly", "no")]);
     let value = "v".repeat(10_000);
     for key in 0..2000 {
@@ -363,7 +363,8 @@ fn a_snapshot_waits_until_the_buffers_of_the_previous_one_are_released() {
     {
         assert_eq!(node.ask(request), reply);
         (0..200).for_each(|_| node.turn());
-        assert!(node.node.server.persistence.running.is_none(), "{request}");
+        assert!(node.node.server.persistence.running.is_some(), "{request}");
+        assert!(node.node.server.keyspace.snapshot_bytes_held() < 10 << 20);
     }
     assert!(node.ask("INFO persistence").contains("rdb_bgsave_in_progress:1"));
     node.host.holds_jobs.set(false);

@@ -2,9 +2,13 @@
 //! server claims a file by locking a hidden file beside it, such as `.dump.rdb.lock`. The data file cannot hold the
 //! lock, since each save replaces it. Nothing is enforced on file systems without locks.
 
-use std::path::{Path, PathBuf};
+pub(crate) mod lock_file;
 
-use crate::base::disk::{Disk, FileLock};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use self::lock_file::{Claim, DeferredClaim, LockFile};
+use crate::base::disk::Disk;
 use crate::base::log;
 use crate::config::Config;
 
@@ -22,12 +26,8 @@ pub enum Written {
 pub struct Claims {
     rdb: Option<Claim>,
     aof: Option<Claim>,
-}
-
-struct Claim {
-    file: PathBuf,
-    /// The lock, or None if the file system does not support locking.
-    _lock: Option<FileLock>,
+    /// The lock files of deferred claims. A save's writer may still hold them, even after the save was cancelled.
+    deferred: Vec<Arc<LockFile>>,
 }
 
 /// The process that claims files, and its configuration.
@@ -69,6 +69,34 @@ impl Claims {
     /// # Errors
     /// If another server has claimed the file.
     pub fn claim(&mut self, written: Written, claimant: Claimant<'_>) -> Result<(), String> {
+        let lock_file = self.lock_file(written, claimant);
+        let claim = self.place(written);
+        if claim.as_ref().is_none_or(|claim| claim.data_file() != lock_file.data_file()) {
+            *claim = Some(lock_file.claim(claimant.disk)?);
+        }
+        Ok(())
+    }
+
+    /// Claims the RDB file for one background save. Creating a lock file can block, so that is left to the save's
+    /// writer. None if this server now holds the claim.
+    ///
+    /// # Errors
+    /// If another server has claimed the file.
+    pub(crate) fn claim_for_writer(&mut self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String> {
+        let lock_file = self.lock_file(Written::Rdb, claimant);
+        let is_deferred = self.deferred.iter().any(|deferred| Arc::ptr_eq(deferred, &lock_file));
+        if self.holds_rdb() || (!is_deferred && lock_file.exists(claimant.disk)) {
+            self.claim(Written::Rdb, claimant)?;
+            return Ok(None);
+        }
+        if !is_deferred {
+            self.deferred.push(lock_file.clone());
+        }
+        Ok(Some(DeferredClaim::new(lock_file)))
+    }
+
+    /// The lock file for the configured data file. It is shared with any writer that still uses it.
+    fn lock_file(&mut self, written: Written, claimant: Claimant<'_>) -> Arc<LockFile> {
         let Claimant { disk, config, process_id } = claimant;
         let name = match written {
             Written::Rdb => config.dbfilename.display().into_owned(),
@@ -76,14 +104,12 @@ impl Claims {
         };
         let dir = PathBuf::from(config.dir.display().as_ref());
         let file = disk.absolute(&dir.join(&name));
-        let place = self.place(written);
-        if place.as_ref().is_some_and(|claim| claim.file == file) {
-            return Ok(());
+        self.deferred.retain(|deferred| Arc::strong_count(deferred) > 1);
+        if let Some(deferred) = self.deferred.iter().find(|deferred| deferred.data_file() == file) {
+            return deferred.clone();
         }
-        let lock_file = disk.absolute(&dir.join(format!(".{}.lock", name.replace('/', "."))));
-        let lock = disk.lock(&lock_file, &process_id.to_string()).map_err(|owner| refusal(&file, &owner))?;
-        *place = Some(Claim { file, _lock: lock });
-        Ok(())
+        let path = disk.absolute(&dir.join(format!(".{}.lock", name.replace('/', "."))));
+        Arc::new(LockFile::new(path, file, process_id))
     }
 
     /// Releases the claim.
@@ -101,8 +127,4 @@ impl Claims {
             Written::Aof => &mut self.aof,
         }
     }
-}
-
-fn refusal(file: &Path, owner: &str) -> String {
-    format!("{} is written by another server (process {owner})", file.display())
 }

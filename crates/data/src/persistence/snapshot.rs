@@ -1,10 +1,11 @@
 //! Passes the pieces of a snapshot to a writer on another thread. The node sends pieces as it takes them and polls for
 //! the outcome. Dropping an unfinished snapshot aborts it.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::disk::reason;
@@ -91,12 +92,16 @@ pub enum SnapshotEnd {
 const SLEEP_STEP_US: i64 = 10_000;
 
 enum Request {
-    Piece(SnapshotPiece),
+    /// Write the first of `Shared::pieces`.
+    Piece,
     Finish,
 }
 
 #[derive(Default)]
 struct Shared {
+    /// The pieces that wait for the writer. An abort frees them even if the writer hangs, so that the next snapshot
+    /// can start.
+    pieces: Mutex<VecDeque<SnapshotPiece>>,
     keys: AtomicUsize,
     /// The delay per key (`rdb-key-save-delay`), in microseconds. A negative value -N means one microsecond every N
     /// keys.
@@ -107,6 +112,10 @@ struct Shared {
 }
 
 impl Shared {
+    fn pieces(&self) -> MutexGuard<'_, VecDeque<SnapshotPiece>> {
+        self.pieces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn key_delay_us(&self) -> i64 {
         self.key_delay_us.load(Ordering::Relaxed) as i64
     }
@@ -194,7 +203,10 @@ impl Snapshot {
 
     /// Sends the next piece. If the job has exited, `end` returns the reason.
     pub fn send(&self, piece: SnapshotPiece) {
-        let _ = self.requests.send(Request::Piece(piece));
+        self.shared.pieces().push_back(piece);
+        if self.requests.send(Request::Piece).is_err() {
+            self.shared.pieces().clear();
+        }
     }
 
     /// Signals that all pieces were sent.
@@ -226,6 +238,7 @@ impl Snapshot {
 impl Drop for Snapshot {
     fn drop(&mut self) {
         self.shared.unwanted.store(true, Ordering::Relaxed);
+        self.shared.pieces().clear();
     }
 }
 
@@ -233,8 +246,8 @@ struct SnapshotJob {
     requests: Receiver<Request>,
     /// The destination of the pieces. It is None after a failure, and further pieces are then dropped.
     sink: Option<Box<dyn PieceSink>>,
-    /// The sink of an aborted snapshot. Closing a large file is slow, so the sink is dropped only after the queued
-    /// pieces have been freed, because the next snapshot waits for those.
+    /// The sink of an aborted snapshot. Closing a large file is slow, so the sink is dropped only after the current
+    /// piece has been freed, because the next snapshot may wait for that.
     aborted: Option<Box<dyn PieceSink>>,
     buffers: Charge,
     shared: Arc<Shared>,
@@ -288,6 +301,7 @@ impl SnapshotJob {
 /// A job that is dropped early, for example by a panic, still reports an outcome.
 impl Drop for SnapshotJob {
     fn drop(&mut self) {
+        self.shared.pieces().clear();
         if self.has_ended() {
             return;
         }
@@ -310,7 +324,9 @@ impl Job for SnapshotJob {
     fn run(&mut self, wait: Wait) -> Progress {
         loop {
             match receive(&self.requests, wait) {
-                Received::Item(Request::Piece(mut piece)) => {
+                Received::Item(Request::Piece) => {
+                    // The queue's lock orders a missing piece after `unwanted`, so `Finish` then discards the output.
+                    let Some(mut piece) = self.shared.pieces().pop_front() else { continue };
                     self.take(&mut piece);
                     drop(piece);
                     alloc::publish_thread();

@@ -17,6 +17,8 @@
 
 use std::path::{Path, PathBuf};
 
+use russet_data::internal::DeferredClaim;
+
 use crate::base::account::Account;
 use crate::base::disk::reason;
 use crate::base::host::Host;
@@ -34,7 +36,7 @@ use crate::persistence::pace::Pace;
 use crate::persistence::rdb::encode::{Compression, Form};
 use crate::persistence::rdb::load::REDIS_8_STREAM;
 use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
+use crate::persistence::rdb::writer::{AccessNote, ByteSink, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
 use crate::prelude::*;
@@ -92,7 +94,7 @@ pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRef
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
     }
-    claim(&mut PersistenceContext::of(server), Written::Rdb).map_err(SaveRefusal::Taken)?;
+    let deferred_claim = claim_rdb(&mut PersistenceContext::of(server), waiting).map_err(SaveRefusal::Taken)?;
     server.persistence.last_try_at = Some(server.now.mono);
     if !is_free(server) {
         server.persistence.rdb_waits = true;
@@ -112,13 +114,24 @@ pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRef
     let is_aof_base = false;
     let options = rdb_options(server, size.clone(), is_aof_base);
     let cx = &mut PersistenceContext::of(server);
-    let sink = rdb_sink(cx, options, waiting);
+    let sink = rdb_sink(cx, options, waiting, deferred_claim);
     if let Err(why) = start(cx, sink, Purpose::Rdb, waiting, &size, dirty) {
         log::warning(&format!("Can't save in background: {why}"));
         note_failure(cx.persistence);
         return Err(SaveRefusal::Failed(why));
     }
     Ok(())
+}
+
+/// Claims the RDB file for a save. Without save points, the writer of a background save may have to complete that.
+fn claim_rdb(cx: &mut PersistenceContext<'_>, waiting: Waiting) -> Result<Option<DeferredClaim>, String> {
+    if waiting == Waiting::Yes || has_save_points(cx.config) {
+        claim(cx, Written::Rdb)?;
+        return Ok(None);
+    }
+    let disk = cx.host.disk();
+    let claimant = Claimant { disk: &*disk, config: cx.config, process_id: cx.identity.process_id };
+    cx.persistence.claims.claim_for_writer(claimant).inspect_err(|why| log::warning(why))
 }
 
 /// Claims a file that this server is about to write. Fails if another server writes to it.
@@ -151,8 +164,8 @@ fn has_save_points(config: &Config) -> bool {
 }
 
 /// Can a snapshot start? Not during loading, and not while another snapshot is running. After a snapshot is aborted,
-/// its scan must still run to the end, which takes a few slices, and its copies must be written or dropped; a hung disk
-/// delays that.
+/// its scan must still run to the end, which takes a few slices, and its writer must drop its current piece. A hung disk
+/// delays that, which matters only if the piece holds a large value.
 pub(super) fn is_free(server: &Server) -> bool {
     let holds_many_copies = server.keyspace.snapshot_bytes_held() >= SCAN_WINDOW_MAX / 2;
     let is_loading = server.persistence.loading.is_some();
@@ -198,7 +211,12 @@ pub(super) fn start(
 }
 
 /// Creates the sink that writes the RDB file.
-fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, waiting: Waiting) -> Box<dyn PieceSink> {
+fn rdb_sink(
+    cx: &mut PersistenceContext<'_>,
+    mut options: RdbOptions,
+    waiting: Waiting,
+    deferred_claim: Option<DeferredClaim>,
+) -> Box<dyn PieceSink> {
     let path = path_of(&cx.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
     cx.persistence.saves_begun += 1;
@@ -213,7 +231,10 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, waiting: W
     let incremental = cx.config.rdb_save_incremental_fsync;
     let disk = cx.host.disk();
     let yield_cpu = cx.host.breathe();
-    let file = FileSink::new(disk, &temp, &path, incremental, yield_cpu);
+    let mut file: Box<dyn ByteSink> = Box::new(FileSink::new(disk.clone(), &temp, &path, incremental, yield_cpu));
+    if let Some(claim) = deferred_claim {
+        file = claim.guard(file, disk);
+    }
     let propagation = &cx.propagation;
     let has_unpropagated_change = cx.persistence.is_ahead;
     let logged_offset = propagation.ended_at();
@@ -223,7 +244,7 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, waiting: W
         // resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
-    workers::for_writer(cx, RdbWriter::new(options, Box::new(file)), Purpose::Rdb, waiting.urgency())
+    workers::for_writer(cx, RdbWriter::new(options, file), Purpose::Rdb, waiting.urgency())
 }
 
 fn path_of(name: &str) -> PathBuf {
