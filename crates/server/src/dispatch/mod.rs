@@ -16,7 +16,7 @@ pub mod redirect;
 pub mod script;
 pub mod script_libraries;
 pub mod sliced;
-mod statistics;
+pub(crate) mod statistics;
 mod sync_replication_gate;
 pub mod transaction;
 pub mod unblock;

@@ -45,6 +45,18 @@ pub(super) struct SlotCost {
     pub(super) selected: Option<DbIndex>,
 }
 
+/// Counts a command of this replica's master, which gets no reply.
+pub(crate) fn count_replicated(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    us: u64,
+    failed: bool,
+) {
+    count(&mut StatsContext::of(server), index, id, argv, us, failed, usize::MAX);
+}
+
 #[inline(always)]
 pub(super) fn count(
     cx: &mut StatsContext<'_>,

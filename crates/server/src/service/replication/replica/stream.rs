@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::base::commit::ReplOffset;
 use crate::base::link::LinkEnd;
 use crate::base::log;
-use crate::dispatch::{deliver, gates};
+use crate::dispatch::{deliver, gates, statistics};
 use crate::keyspace::OnDue;
 use crate::prelude::*;
 use crate::replication::master_link::Master;
@@ -187,7 +187,7 @@ fn execute_slice(
                 in_multi = true;
                 multi_begun_us = Some(server.host.mono_us());
                 server.propagation.begin_unit();
-                count_control_command(server, &argv, 0);
+                count_control_command(server, index, &argv, 0);
             }
             Some(name) if name.eq_ignore_ascii_case(b"exec") => {
                 in_multi = false;
@@ -196,10 +196,10 @@ fn execute_slice(
                 // As on a master, the duration of EXEC includes that of its commands.
                 let ended_us = server.host.mono_us();
                 let begun_us = multi_begun_us.take().unwrap_or(ended_us);
-                count_control_command(server, &argv, ended_us.saturating_sub(begun_us));
+                count_control_command(server, index, &argv, ended_us.saturating_sub(begun_us));
             }
             Some(name) if name.eq_ignore_ascii_case(b"replconf") => {
-                count_control_command(server, &argv, 0);
+                count_control_command(server, index, &argv, 0);
                 let is_getack = argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
                 if is_getack {
                     // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second
@@ -208,7 +208,7 @@ fn execute_slice(
                 }
             }
             Some(name) if name.eq_ignore_ascii_case(b"ping") => {
-                count_control_command(server, &argv, 0);
+                count_control_command(server, index, &argv, 0);
                 let is_link_request = argv.get(1) == Some(&LINK_REQUEST);
                 if is_link_request {
                     slice.wants_ack_link = true;
@@ -246,12 +246,11 @@ fn execute_slice(
     Ok(slice)
 }
 
-/// Counts a command that `execute_slice` handles itself in `INFO commandstats`.
-fn count_control_command(server: &mut Server, argv: &[&[u8]], duration_us: u64) {
+/// Counts a command that `execute_slice` handles itself in the statistics.
+fn count_control_command(server: &mut Server, index: ClientIndex, argv: &[&[u8]], duration_us: u64) {
     let Ok(id) = crate::dispatch::find_command(server, argv) else { return };
-    let stats = &mut server.commands.entry_mut(id).stats;
-    stats.calls += 1;
-    stats.usec += duration_us;
+    let has_failed = false;
+    statistics::count_replicated(server, index, id, argv, duration_us, has_failed);
 }
 
 /// Records in the log the features of the command that was just executed, and that ends at the offset `end`. The
@@ -346,11 +345,8 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     let result = import::replay(server, index, id, argv, &[]);
     // This restores the expiry policy that was overridden above.
     server.update_write_restrictions();
-    server.stats.total_commands_processed += 1;
     let duration_us = server.host.mono_us().saturating_sub(begun_us);
-    let stats = &mut server.commands.entry_mut(id).stats;
-    stats.calls += 1;
-    stats.usec += duration_us;
+    statistics::count_replicated(server, index, id, argv, duration_us, result.is_err());
     if server.propagation.enabled {
         let has_changed = server.keyspace.dirty != dirty && result.is_ok();
         deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
