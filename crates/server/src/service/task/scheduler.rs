@@ -172,6 +172,9 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
         return None;
     }
     let caller = running.caller;
+    // Other clients' commands have run since the last step.
+    let client = caller.and_then(|(client, _)| server.clients.get(client));
+    server.keyspace.no_touch = client.is_some_and(|client| client.flags.has(ClientFlags::NO_TOUCH));
     server.search.current = number;
     let offset = server.propagation.offset();
     let before = running.charge.bytes();
