@@ -11,10 +11,10 @@ pub mod cli;
 mod released;
 
 pub use released::{
-    base, config, dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage,
+    base, config, dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage, types,
 };
 use russet_admin::admin;
-pub use russet_core::{resp, spec, types};
+pub use russet_core::{resp, spec};
 pub use russet_node::{commands, node};
 pub use russet_protocols::{cluster, sentinel};
 pub use russet_search::search;

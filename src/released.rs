@@ -289,3 +289,15 @@ pub mod storage {
         pub use russet_core::released::Type;
     }
 }
+
+/// See [`russet_core::types`].
+pub mod types {
+    pub use russet_core::types::*;
+
+    /// See [`russet_core::types::hash`].
+    pub mod hash {
+        pub use russet_core::types::hash::*;
+
+        pub use russet_core::released::{Fields, HashRef};
+    }
+}

@@ -227,20 +227,22 @@ fn memory_usage_without_sampling_finds_a_single_large_element() {
 }
 
 #[test]
-fn memory_usage_samples_the_groups_consumers_and_producers_of_a_stream() {
-    for command in [
-        "'XGROUP', 'CREATE', 'k', name, 0",
-        "'XGROUP', 'CREATECONSUMER', 'k', 'g', name",
-        "'XADD', 'k', 'IDMP', name, 'id', '*', 'f', 'v'",
+fn memory_usage_is_accurate_for_uneven_values() {
+    for script in [
+        "for i = 1, 150000 do redis.call('RPUSH', 'k', i == 1000 and string.rep('x', 1e6) or 'element:' .. i) end",
+        "for i = 1, 50000 do redis.call('ZADD', 'k', i, i == 10 and string.rep('x', 1e6) or i) end",
+        "for i = 1, 50000 do redis.call('ZADD', 'k', i, string.rep('x', i / 500) .. i) end",
+        "for i = 1, 5000 do redis.call('XADD', 'k', i, 'f', 1) end \
+         for i = 100, 299 do redis.call('XGROUP', 'CREATE', 'k', i, 0) end \
+         for i = 250, 254 do redis.call('XREADGROUP', 'GROUP', i, 'c', 'STREAMS', 'k', '>') end",
+        "for i = 1, 5000 do redis.call('ARSET', 'k', i * 4096, i) end \
+         for i = 1, 200000 do redis.call('ARSET', 'k', 1e8 + i, i) end",
     ] {
         let mut node = TestNode::new(&[]);
-        node.ask("XGROUP CREATE k g 0 MKSTREAM");
-        node.ask(&format!("EVAL \"for name = 1000, 2000 do redis.call({command}) end\" 0"));
-        // The first long name is in the sample and must count once. The second is outside it.
-        for character in ['0', 'z'] {
-            node.ask(&format!("EVAL \"local name = string.rep('{character}', 1000000) redis.call({command})\" 0"));
+        node.ask(&format!("EVAL \"{script}\" 0"));
+        for arguments in ["k", "k SAMPLES 5"] {
+            let ratio = memory_usage(&mut node, arguments) / memory_usage(&mut node, "k SAMPLES 0");
+            assert!((0.7..1.3).contains(&ratio), "{script}: {ratio}");
         }
-        let missed = memory_usage(&mut node, "k SAMPLES 0") - memory_usage(&mut node, "k");
-        assert!((0.9e6..1.1e6).contains(&missed), "{command}: {missed}");
     }
 }

@@ -64,7 +64,7 @@ VALUES = (
         """LPUSH k x; LPOP k | RPUSH k x; RPOP k | LPUSHX k x; LPOP k | RPUSHX k x; RPOP k | LPOP k; LPUSH k x
         | RPOP k; RPUSH k x | BLPOP k 1; LPUSH k x | BRPOP k 1; RPUSH k x | LMPOP 1 k LEFT; LPUSH k x | LLEN k
         | LINDEX k {n} | LSET k {n} x | LRANGE k {n} {n} | LTRIM k 1 -1; LPUSH k x | LMOVE k k LEFT RIGHT
-        | BLMOVE k k LEFT RIGHT 1 | RPOPLPUSH k k | BRPOPLPUSH k k 1 | MEMORY USAGE k""",
+        | BLMOVE k k LEFT RIGHT 1 | RPOPLPUSH k k | BRPOPLPUSH k k 1""",
     ),
     Value(
         "hash",
@@ -74,7 +74,7 @@ VALUES = (
         | HINCRBY k e{n} 1 | HINCRBYFLOAT k e{n} 1 | HSTRLEN k e{n} | HEXISTS k e{n} | HSCAN k 0 | HRANDFIELD k
         | HRANDFIELD k 3 | HEXPIRE k 9999 FIELDS 1 e{n} | HTTL k FIELDS 1 e{n} | HGETEX k EX 9999 FIELDS 1 e{n}
         | HSETEX k EX 9999 FIELDS 1 e{n} 1 | HPERSIST k FIELDS 1 e{n}; HEXPIRE k 9999 FIELDS 1 e{n}
-        | HGETDEL k FIELDS 1 e{n}; HSET k e{n} 1 | MEMORY USAGE k""",
+        | HGETDEL k FIELDS 1 e{n}; HSET k e{n} 1""",
     ),
     Value(
         "hash with TTLs",
@@ -88,7 +88,7 @@ VALUES = (
         "SADD k e{n}",
         """SADD k x; SREM k x | SREM k e{n}; SADD k e{n} | SISMEMBER k e{n} | SMISMEMBER k e{n} | SCARD k | SSCAN k 0
         | SMOVE k j e{n}; SMOVE j k e{n} | SRANDMEMBER k | SRANDMEMBER k 3 | SINTER k small | SDIFF small k
-        | SINTERCARD 2 k k LIMIT 1 | SPOP k; SADD k a{n} | SPOP k 2; SADD k b{n} c{n} | MEMORY USAGE k""",
+        | SINTERCARD 2 k k LIMIT 1 | SPOP k; SADD k a{n} | SPOP k 2; SADD k b{n} c{n}""",
     ),
     Value(
         "sorted set",
@@ -100,7 +100,7 @@ VALUES = (
         | ZREVRANGEBYSCORE k {n} 0 LIMIT 0 1 | ZINTER 2 k small | ZDIFF 2 small k | ZINTERCARD 2 k k LIMIT 1
         | ZREMRANGEBYRANK k {n} {n}; ZADD k {n} e{n} | ZREMRANGEBYSCORE k {n} {n}; ZADD k {n} e{n}
         | ZPOPMIN k; ZADD k -1 x | ZPOPMAX k; ZADD k inf y | BZPOPMIN k 1; ZADD k -1 x | BZPOPMAX k 1; ZADD k inf y
-        | ZMPOP 1 k MIN; ZADD k -1 x | MEMORY USAGE k""",
+        | ZMPOP 1 k MIN; ZADD k -1 x""",
     ),
     Value(
         "sorted set of one score",
@@ -127,14 +127,14 @@ VALUES = (
         | XREADGROUP GROUP g c COUNT 1 STREAMS k {n} | XCLAIM k g d 0 {n}-1 | XAUTOCLAIM k g c 0 {n} COUNT 1
         | XINFO STREAM k | XINFO GROUPS k | XINFO CONSUMERS k g | XACK k g {n}-1 | XGROUP SETID k g {n}
         | XREADGROUP GROUP g c COUNT 1 STREAMS k > | XDEL k {n}-1 | XTRIM k MINID 0 | XCFGSET k IDMP-MAXSIZE 100
-        | XADD k MAXLEN ~ 99999999 * f v | XIDMPRECORD k producer i{n} 1-1 | MEMORY USAGE k""",
+        | XADD k MAXLEN ~ 99999999 * f v | XIDMPRECORD k producer i{n} 1-1""",
     ),
     Value(
         "array",
         "",
         "ARINSERT k e{n}",
         """ARGET k {n} | ARSET k {n} x | ARDEL k {n}; ARSET k {n} x | ARLEN k | ARCOUNT k | ARNEXT k | ARSEEK k {n}
-        | ARINSERT k x | ARGETRANGE k {n} {n} | ARLASTITEMS k 1 | MEMORY USAGE k""",
+        | ARINSERT k x | ARGETRANGE k {n} {n} | ARLASTITEMS k 1""",
     ),
     Value(
         "JSON",

@@ -17,7 +17,8 @@ use crate::storage::compressed::{Compressed, CompressedRef};
 use crate::storage::dict::Dict;
 use crate::storage::listpack::Order;
 use crate::storage::quicklist::{Entry, NodeRef, Quicklist};
-use crate::storage::stream::{Additions, Node, StreamId};
+use crate::storage::stream::trimmed::Trimmed;
+use crate::storage::stream::{Additions, Node, Stream, StreamId, Trim};
 use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Shared, Table, Type};
 use crate::types::compression::Codec;
 use crate::types::json::{Document, Error as JsonError, Path, Value as JsonValue};
@@ -110,6 +111,10 @@ workspace_methods! {
     }
     StreamAdditionsMethods for Additions {
         fn sweep(self: &mut Self, since: u64) -> bool;
+    }
+    StreamMethods for Stream {
+        fn has_idempotency_records(self: &Self) -> bool;
+        fn trim_entries(self: &mut Self, trim: Trim) -> Trimmed;
     }
     StreamNodeMethods for Node {
         fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)>;

@@ -13,6 +13,7 @@ use crate::storage::{self, EntryMut, EntryRef, NewValue, Object, OwnedEntry, Tab
 use crate::types::module::ModuleType;
 
 pub use crate::config::released::MaxmemoryPolicy;
+pub use crate::types::hash_released::{Fields, HashRef};
 
 /// Converts between a released enum and its current version. Each later variant names the released variant that
 /// programs see in its place.

@@ -58,3 +58,43 @@ fn a_running_save_keeps_the_templates_of_deleted_hashes() {
     conn.ask_inline("FLUSHALL");
     wait_until("no template is left", || conn.info("hash_templates") == 0);
 }
+
+/// Imports `rows` rows of each of 150 tables, and `others_per_row` ordinary hashes with names of their own per row.
+fn import_tables(conn: &mut Conn, rows: usize, others_per_row: usize) {
+    for table in 0..150 {
+        let names: String = (10..30).map(|column| format!(" table_{table}_has_a_column_named_{column}")).collect();
+        conn.ask_inline(&format!("HIMPORT PREPARE table{names}"));
+        execute(conn, (0..rows).map(|row| format!("HIMPORT SET {table}:{row} table{}", " 1".repeat(20))));
+    }
+    execute(conn, (0..150 * rows * others_per_row).map(|n| format!("HSET other:{n} a 1 item{n} 2")));
+}
+
+/// The used memory after `command` has loaded the data again without any template, relative to that before.
+fn growth_by(conn: &mut Conn, command: &str) -> f64 {
+    let before = conn.info("used_memory_dataset");
+    let digest = conn.ask_inline("DEBUG DIGEST");
+    conn.ask_inline("FLUSHDB");
+    wait_until("no template is left", || conn.info("hash_templates") == 0);
+    assert_eq!(conn.ask_inline(command), "+OK");
+    assert_eq!(conn.ask_inline("DEBUG DIGEST"), digest);
+    conn.info("used_memory_dataset") as f64 / before as f64
+}
+
+#[test]
+fn imported_tables_keep_their_templates_through_an_rdb_file() {
+    let (_server, mut conn) = start("--enable-debug-command yes");
+    import_tables(&mut conn, 100, 1);
+    conn.ask_inline("SAVE");
+    let growth = growth_by(&mut conn, "DEBUG RELOAD NOSAVE");
+    assert!(growth < 1.15, "{growth}");
+}
+
+#[test]
+fn imported_tables_regain_their_templates_from_an_aof_without_the_preamble() {
+    let (_server, mut conn) = start("--enable-debug-command yes --aof-use-rdb-preamble no");
+    import_tables(&mut conn, 100, 3);
+    conn.ask_inline("BGREWRITEAOF");
+    wait_until("the rewrite completes", || conn.info("aof_rewrite_in_progress") == 0);
+    growth_by(&mut conn, "DEBUG LOADAOF");
+    assert_eq!(conn.info("hash_templates"), 150);
+}

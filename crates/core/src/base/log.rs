@@ -1,7 +1,12 @@
 //! Logging, with four levels and one global sink that the program installs. Without a sink, log lines are discarded.
+//!
+//! A warning is limited per call site, if the program has installed a limiter (see `log_limit`).
 
+use std::panic::Location;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::log_limit;
 
 /// The severity of a log line, as in `loglevel`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +39,7 @@ pub fn user_data(text: &str) -> &str {
     if HIDES_USER_DATA.load(Ordering::Relaxed) { "*redacted*" } else { text }
 }
 
-/// Writes one line.
+/// Writes one line, without a limit on its rate.
 pub fn log(level: Level, text: &str) {
     if let Ok(slot) = SINK.read()
         && let Some(sink) = slot.as_ref()
@@ -43,9 +48,21 @@ pub fn log(level: Level, text: &str) {
     }
 }
 
-/// Logs a problem that needs the operator's attention.
+/// Logs a problem that needs the operator's attention, at a limited rate.
+#[track_caller]
 pub fn warning(text: &str) {
+    limited(Level::Warning, text);
+}
+
+/// Logs a warning of which every occurrence matters: a change of role or state, or one line of a list.
+pub fn unlimited_warning(text: &str) {
     log(Level::Warning, text);
+}
+
+/// Logs a notice that a lasting fault can repeat, at a limited rate.
+#[track_caller]
+pub fn limited_notice(text: &str) {
+    limited(Level::Notice, text);
 }
 
 /// Logs a normal event of interest in production.
@@ -56,4 +73,10 @@ pub fn notice(text: &str) {
 /// Logs a detail at the `verbose` level.
 pub fn verbose(text: &str) {
     log(Level::Verbose, text);
+}
+
+#[track_caller]
+fn limited(level: Level, text: &str) {
+    let is_admitted = log_limit::is_admitted(Location::caller(), level, text);
+    log(if is_admitted { level } else { Level::Verbose }, text);
 }

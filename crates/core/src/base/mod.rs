@@ -18,6 +18,7 @@ pub mod host;
 pub mod job;
 pub mod link;
 pub mod log;
+pub(crate) mod log_limit;
 pub mod long_double;
 pub mod lzf;
 pub(crate) mod lzf_stream;

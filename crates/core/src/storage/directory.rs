@@ -15,6 +15,7 @@
 
 use super::mover::{Mover, TreePath};
 use super::shared::Shared;
+use crate::storage::size_sample::SizeSample;
 
 /// A bucket of elements that share the leading bits of their hashes.
 pub trait Segment: Clone {
@@ -226,21 +227,17 @@ impl<S: Segment> Directory<S> {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 
-    /// Like `memory_bytes`, from at most `samples` segments.
+    /// Like `memory_bytes`, from about `samples` segments.
     pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
-        let mut bytes = 0;
-        let mut elements = 0;
-        let mut segments = 0;
-        for segment in self.segments_from(0) {
-            bytes += segment.memory_bytes() + size_of::<Child<S>>() + size_of::<u64>() + 2;
-            elements += segment.count();
-            segments += 1;
-            // Empty segments alone allow no extrapolation.
-            if segments >= samples && elements > 0 {
-                return (bytes as u128 * u128::from(self.len) / elements as u128) as usize;
+        let mut sample = SizeSample::default();
+        for (index, segment) in self.segments_from(0).enumerate() {
+            if index >= samples && sample.has_typical_nodes() {
+                break;
             }
+            let bytes = segment.memory_bytes() + size_of::<Child<S>>() + size_of::<u64>() + 2;
+            sample.add(bytes, segment.count() as u64);
         }
-        bytes
+        sample.total(self.len)
     }
 
     /// Panics if an invariant is violated. Calls `check(segment, hash, depth)` for each segment, which covers the

@@ -39,6 +39,7 @@ mod released;
 pub mod segment_view;
 pub mod shared;
 pub(crate) mod simd;
+mod size_sample;
 pub mod stream;
 pub mod table;
 pub mod template;

@@ -128,15 +128,18 @@ impl Object {
         }
     }
 
-    /// Like `memory_bytes`, from about `samples` nodes of a collection.
+    /// Like `memory_bytes`, from at least `samples` nodes of a collection.
     pub(crate) fn sampled_bytes(&self, samples: NonZeroUsize) -> usize {
+        /// A sample of a hash table is random, but the nodes of a sequence can differ with their position.
+        const SEQUENCE_FACTOR: usize = 16;
         let samples = samples.get();
+        let sequence_samples = samples.saturating_mul(SEQUENCE_FACTOR);
         let collection_bytes = match self {
-            Object::List(list) => list.sampled_bytes(samples),
+            Object::List(list) => list.sampled_bytes(sequence_samples),
             Object::Dict(dict) => dict.sampled_bytes(samples),
             Object::Zset(zset) => zset.sampled_bytes(samples),
-            Object::Stream(stream) => stream.sampled_bytes(samples),
-            Object::Array(array) => array.sampled_bytes(samples),
+            Object::Stream(stream) => stream.sampled_bytes(sequence_samples),
+            Object::Array(array) => array.sampled_bytes(sequence_samples),
             Object::Blob(_) | Object::Module(_) => return self.memory_bytes(),
         };
         size_of::<Object>() + collection_bytes

@@ -6,6 +6,7 @@
 //! and their numbers are then reused. The number and size of templates are bounded: at the limit, further hashes store
 //! their own field names.
 
+pub(crate) mod hint;
 pub(crate) mod sweep;
 
 use std::cmp::Ordering;
@@ -17,6 +18,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::{Encoding, EntryRef, Value};
 use crate::base::hash::HashSeed;
 
 const TEMPLATES_MAX: usize = 4096;
@@ -25,7 +27,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// How many hashes must share their field names before those become a template.
 const SEEN_MIN: u32 = 64;
 /// The maximum number of candidates: sets of field names whose occurrences are counted until they become a template.
-const CANDIDATES_MAX: usize = 4096;
+/// Half of them suffice for the hints of all templates.
+const CANDIDATES_MAX: usize = 2 * TEMPLATES_MAX + 2;
 
 /// The templates by number; null for a free number. They change only under the lock of `KNOWN`.
 static TEMPLATES: [AtomicPtr<Template>; TEMPLATES_MAX] =
@@ -99,11 +102,7 @@ impl Shape {
         if known.templates.contains_key(&key) {
             return true;
         }
-        let candidates = known.candidates(self.kind);
-        if candidates.len() >= CANDIDATES_MAX {
-            candidates.clear();
-        }
-        let seen = candidates.entry(key).or_default();
+        let seen = known.occurrences(self);
         *seen = seen.saturating_add(1);
         *seen >= SEEN_MIN && known.has_capacity(self.kind, 0)
     }
@@ -153,6 +152,17 @@ impl Shape {
 }
 
 impl Known {
+    /// The count of a candidate. If there are too many candidates, at least the rarer half is forgotten first.
+    fn occurrences(&mut self, shape: Shape) -> &mut u32 {
+        let candidates = self.candidates(shape.kind);
+        if candidates.len() >= CANDIDATES_MAX {
+            let mut counts: Vec<u32> = candidates.values().copied().collect();
+            let (_, &mut median, _) = counts.select_nth_unstable(CANDIDATES_MAX / 2);
+            candidates.retain(|_, count| *count > median);
+        }
+        candidates.entry(shape.key()).or_default()
+    }
+
     fn candidates(&mut self, kind: TemplateKind) -> &mut BTreeMap<u64, u32> {
         match kind {
             TemplateKind::Sorted => &mut self.sorted_candidates,
@@ -192,7 +202,8 @@ impl HeldTemplate {
 
     /// Keeps the template for the life of the process.
     fn leak(self) -> &'static Template {
-        let template = Template::owned(self.0);
+        // SAFETY: this owner is never released.
+        let template = unsafe { Template::by_number(self.0) };
         std::mem::forget(self);
         template
     }
@@ -202,7 +213,8 @@ impl Deref for HeldTemplate {
     type Target = Template;
 
     fn deref(&self) -> &Template {
-        Template::owned(self.0)
+        // SAFETY: the result borrows this owner.
+        unsafe { Template::by_number(self.0) }
     }
 }
 
@@ -233,13 +245,24 @@ impl Template {
         HeldTemplate::recognize(names).map(HeldTemplate::leak)
     }
 
-    /// The template of an owner that the caller borrows. The result must not outlive that owner; its lifetime is
-    /// `'static` only because the released `HashRef` requires that.
+    /// The template of an entry, and the values that follow its number. None for an entry of another encoding.
     #[inline]
-    pub(crate) fn owned(number: u16) -> &'static Template {
+    pub(crate) fn of_entry<'a>(entry: EntryRef<'a>) -> Option<(&'a Template, &'a [u8])> {
+        if entry.encoding() != Encoding::Template {
+            return None;
+        }
+        let Value::Bytes([low, high, values @ ..]) = entry.value() else { return None };
+        // SAFETY: the entry is an owner, and the result borrows it.
+        let template = unsafe { Template::by_number(u16::from_le_bytes([*low, *high])) };
+        Some((template, values))
+    }
+
+    /// # Safety
+    /// The template must have an owner for all of `'a`.
+    #[inline]
+    unsafe fn by_number<'a>(number: u16) -> &'a Template {
         let template = TEMPLATES[usize::from(number)].load(Acquire);
-        // SAFETY: the pointer is null or comes from a box. Only `free_unused_templates` frees that, whose caller
-        // guarantees that no reference has outlived its owner.
+        // SAFETY: the pointer is null or comes from a box, which is not freed while it has an owner.
         unsafe { template.as_ref() }.expect("a number comes from its template")
     }
 

@@ -28,8 +28,7 @@ pub enum HashRef<'a> {
     Packed(&'a [u8], Stride),
     /// A small hash whose field names are in a shared template. The bytes hold the packed values, in the order of
     /// the names. One more item may follow them, which `iter` reads as the order of the fields.
-    // The server's own code must not keep this reference beyond `'a`, because the `russet` program frees templates.
-    Template(&'static Template, &'a [u8]),
+    Template(&'a Template, &'a [u8]),
     /// A large hash.
     Dict(&'a Dict),
 }
@@ -86,8 +85,8 @@ impl<'a> HashRef<'a> {
         }
         Some(match entry.value() {
             Value::Bytes(bytes) if entry.encoding() == Encoding::PackedEx => HashRef::Packed(bytes, Stride::Triple),
-            Value::Bytes([low, high, values @ ..]) if entry.encoding() == Encoding::Template => {
-                HashRef::Template(Template::owned(u16::from_le_bytes([*low, *high])), values)
+            Value::Bytes(_) if let Some((template, values)) = Template::of_entry(entry) => {
+                HashRef::Template(template, values)
             }
             Value::Bytes(bytes) => HashRef::Packed(bytes, Stride::Pair),
             Value::Object(Object::Dict(dict)) => HashRef::Dict(dict),
@@ -160,7 +159,7 @@ pub enum Fields<'a> {
     /// The bytes and the offset of the next field.
     Packed(&'a [u8], usize, Stride),
     /// The template, the index of the next field name, and the remaining values.
-    Template(&'static Template, usize, packed::Iter<'a>),
+    Template(&'a Template, usize, packed::Iter<'a>),
     /// A large hash, or one whose order differs from that of its template.
     Dict(Box<dyn Iterator<Item = Field<'a>> + 'a>),
 }
@@ -170,24 +169,34 @@ impl<'a> Iterator for Fields<'a> {
 
     fn next(&mut self) -> Option<Field<'a>> {
         match self {
-            Fields::Packed(bytes, at, stride) => {
-                if *at >= bytes.len() {
-                    return None;
-                }
-                let field = field_at(bytes, *at, *stride);
-                *at = packed::skip(bytes, *at, *stride as usize);
-                Some(field)
-            }
-            Fields::Template(template, place, values) => {
-                let name = template.name(*place)?;
-                let value = values.next()?;
-                *place += 1;
-                let value = value.element().unwrap_or(Element::Str(&[]));
-                Some(Field { name: Element::from_text(name), value, expire_at: None })
-            }
+            Fields::Packed(bytes, at, stride) => next_packed_field(bytes, at, *stride),
+            Fields::Template(template, index, values) => next_template_field(template, index, values),
             Fields::Dict(fields) => fields.next(),
         }
     }
+}
+
+#[inline(always)]
+pub(crate) fn next_packed_field<'a>(bytes: &'a [u8], at: &mut usize, stride: Stride) -> Option<Field<'a>> {
+    if *at >= bytes.len() {
+        return None;
+    }
+    let field = field_at(bytes, *at, stride);
+    *at = packed::skip(bytes, *at, stride as usize);
+    Some(field)
+}
+
+#[inline(always)]
+pub(crate) fn next_template_field<'a>(
+    template: &'a Template,
+    index: &mut usize,
+    values: &mut packed::Iter<'a>,
+) -> Option<Field<'a>> {
+    let name = template.name(*index)?;
+    let value = values.next()?;
+    *index += 1;
+    let value = value.element().unwrap_or(Element::Str(&[]));
+    Some(Field { name: Element::from_text(name), value, expire_at: None })
 }
 
 /// The earliest expiry of any hash field or set member of an entry of any type.

@@ -200,11 +200,13 @@ pub fn is_table_template(entry: EntryRef<'_>) -> bool {
     matches!(template_kind(entry), Some(TemplateKind::Table(_)))
 }
 
+/// Whether the entry is a small hash whose fields are in the order of its template.
+pub fn has_sorted_template(entry: EntryRef<'_>) -> bool {
+    matches!(template_kind(entry), Some(TemplateKind::Sorted))
+}
+
 pub(super) fn template_kind(entry: EntryRef<'_>) -> Option<TemplateKind> {
-    if entry.encoding() != Encoding::Template {
-        return None;
-    }
-    let HashRef::Template(template, _) = HashRef::of(entry)? else { return None };
+    let (template, _) = Template::of_entry(entry)?;
     Some(template.kind())
 }
 

@@ -11,6 +11,7 @@ pub mod geo;
 pub(crate) mod geo_circle;
 pub(crate) mod geo_polygon;
 pub mod hash;
+pub(crate) mod hash_released;
 pub(crate) mod hash_template;
 pub mod hyperloglog;
 pub mod json;

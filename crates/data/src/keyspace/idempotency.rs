@@ -27,7 +27,7 @@ impl IdempotentStreams {
     /// Must be called when a key gets its value.
     #[inline]
     pub(super) fn insert(&mut self, hash: u64, entry: EntryRef<'_>) {
-        if entry.value_type() == Type::Stream && stream::read(entry).is_some_and(has_records) {
+        if entry.value_type() == Type::Stream && stream::read(entry).is_some_and(Stream::has_idempotency_records) {
             self.hashes.insert(hash);
         }
     }
@@ -52,7 +52,8 @@ impl IdempotentStreams {
                 return;
             };
             let mut entry = table.get_mut_by_hash(hash);
-            let Some(stream) = entry.as_mut().and_then(stream::write).filter(|stream| has_records(stream)) else {
+            let Some(stream) = entry.as_mut().and_then(stream::write).filter(|stream| stream.has_idempotency_records())
+            else {
                 self.hashes.remove(&hash);
                 continue;
             };
@@ -90,10 +91,6 @@ pub fn free_idempotency_records(keyspace: &mut Keyspace) {
     }
 }
 
-fn has_records(stream: &Stream) -> bool {
-    stream.additions.as_ref().is_some_and(|records| records.producers(0).next().is_some())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,7 +111,7 @@ mod tests {
         keyspace.policy.on_due = on_due;
         keyspace.now = UnixMillis(now_s * 1000);
         free_idempotency_records(&mut keyspace);
-        keyspace.db(DbIndex(0)).peek(b"key").and_then(stream::read).is_some_and(has_records)
+        keyspace.db(DbIndex(0)).peek(b"key").and_then(stream::read).is_some_and(Stream::has_idempotency_records)
     }
 
     #[test]

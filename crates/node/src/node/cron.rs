@@ -280,7 +280,9 @@ impl Node {
         server.keyspace.forget_empty_databases();
         russet_data::internal::maintain_adaptive(&mut server.keyspace);
         russet_data::internal::shrink_keyspace_tables(&mut server.keyspace);
-        russet_data::internal::free_idempotency_records(&mut server.keyspace);
+        if server.debug.active_expire {
+            russet_data::internal::free_idempotency_records(&mut server.keyspace);
+        }
         for engine in [&mut server.scripting.eval, &mut server.scripting.functions].into_iter().flatten() {
             russet_lua::internal::collect_idle_garbage(engine);
         }

@@ -20,8 +20,8 @@ pub(super) fn free_unused_templates() {
     if !super::templates::is_freeing_enabled() {
         return;
     }
-    // SAFETY: the process runs only the server's code, which reads a template only through the entry that it borrows.
-    // Only COPY takes a value's bytes out of its entry, and it stores them within the same command.
+    // SAFETY: the process runs only the server's code. Only COPY takes a value's bytes out of its entry, and it stores
+    // them within the same command.
     unsafe { russet_core::internal::free_unused_templates() }
 }
 

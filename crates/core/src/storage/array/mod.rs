@@ -18,6 +18,7 @@ pub use slice::SliceLimits;
 use super::mover::{Mover, NodePlace};
 use super::ordered::OrderedMap;
 use super::shared::Shared;
+use crate::storage::size_sample::SizeSample;
 use cell::Cell;
 use slice::Slice;
 
@@ -297,11 +298,12 @@ impl Array {
 
     /// Like `memory_bytes`, from at most `samples` slices.
     pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
-        let shown = self.slices.iter().take(samples);
-        let slices: usize = shown.map(|(_, slice)| slice.memory_bytes() + size_of::<Slice>() + 8).sum();
-        let seen = self.slices.len().min(samples).max(1);
-        let all = slices as u128 * self.slices.len() as u128 / seen as u128;
-        size_of::<Array>() + self.slices.memory_bytes() + all as usize + self.long_bytes as usize
+        // The elements are counted exactly, so only the overhead of a slice is extrapolated.
+        let cell_bytes = self.count() as usize * size_of::<Cell>();
+        let overhead = |slice: &Slice| slice.memory_bytes() - slice.len() * size_of::<Cell>() + size_of::<Slice>() + 8;
+        let overheads = self.slices.iter().take(samples).map(|(_, slice)| overhead(slice));
+        let overhead_bytes = SizeSample::total_of(overheads, self.slices.len());
+        size_of::<Array>() + self.slices.memory_bytes() + cell_bytes + overhead_bytes + self.long_bytes as usize
     }
 
     /// Asserts that the counts and the slices are consistent.

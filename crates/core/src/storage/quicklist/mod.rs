@@ -24,6 +24,7 @@ use std::ops::ControlFlow;
 use super::listpack::{self, Element, Needle, Order};
 use super::mover::{Mover, NodePlace};
 use super::shared::Shared;
+use crate::storage::size_sample::SizeSample;
 use node::Node;
 use spine::{Slot, Spine};
 
@@ -468,31 +469,22 @@ impl Quicklist {
         bytes + average * (nodes - seen) + self.spine.branch_bytes()
     }
 
-    /// Like `memory_bytes`, but accurate with few samples. The first and the last node are measured separately, because
-    /// they are partly filled and never compressed. The samples are their neighbors, alternately from each end.
+    /// Like `memory_bytes`, from at most `samples` nodes at each end.
     pub(super) fn sampled_bytes(&self, samples: usize) -> usize {
-        let inner_nodes = self.node_count().saturating_sub(2);
-        if inner_nodes <= samples {
-            return self.memory_bytes(usize::MAX);
-        }
-        let (first, _) = self.locate(0);
-        let (last, _) = self.locate(self.len - 1);
-        let mut front = first.count();
-        let mut back = self.len - last.count();
-        let mut sampled_bytes = 0;
-        for sample in 0..samples {
-            let is_front = sample % 2 == 0;
+        let mut sample = SizeSample::default();
+        let mut front = 0;
+        let mut back = self.len;
+        for index in 0..self.node_count().min(samples.saturating_mul(2)) {
+            let is_front = index % 2 == 0;
             let (node, _) = self.locate(if is_front { front } else { back - 1 });
-            sampled_bytes += node.heap_bytes();
+            sample.add(size_of::<Node>() + 8 + node.heap_bytes(), 1);
             if is_front {
                 front += node.count();
             } else {
                 back -= node.count();
             }
         }
-        let inner_bytes = sampled_bytes / samples * inner_nodes;
-        let header_bytes = self.node_count() * (size_of::<Node>() + 8);
-        first.heap_bytes() + inner_bytes + last.heap_bytes() + header_bytes + self.spine.branch_bytes()
+        sample.total(self.node_count() as u64) + self.spine.branch_bytes()
     }
 
     /// Asserts the invariants of the head, the spine and the tail.

@@ -11,12 +11,15 @@ mod group;
 mod id;
 pub(crate) mod lookup;
 mod node;
+pub(crate) mod trimmed;
 
 use std::ops::Bound;
 
+use self::trimmed::Trimmed;
 use super::mover::{Mover, NodePlace};
 use super::ordered::{self, OrderedMap};
 use super::shared::Shared;
+use super::size_sample::SizeSample;
 
 pub use additions::Additions;
 pub use group::{Consumer, ConsumerGroup, Name, Pending};
@@ -226,7 +229,12 @@ impl Stream {
 
     /// Trims the oldest entries. Returns how many were removed.
     pub fn trim(&mut self, trim: Trim) -> u64 {
-        let mut trimmed = 0;
+        self.trim_entries(trim).count
+    }
+
+    /// Like `trim`, with the details that propagation needs.
+    pub(crate) fn trim_entries(&mut self, trim: Trim) -> Trimmed {
+        let mut trimmed = Trimmed::default();
         let mut next = self.nodes.first().map(|(id, _)| *id);
         // Entries that a group has not read are still needed, so trimming stops there.
         let needed = self.groups().map(|(_, group)| group.last_id).min();
@@ -243,7 +251,8 @@ impl Stream {
             // Unless `references` is `Keep`, each entry must be examined individually anyway. Approximate trimming then
             // differs from exact trimming only by its limit.
             if let Some(limit) = trim.approximate
-                && ((!goes_whole && trim.references == References::Keep) || (limit > 0 && trimmed + count > limit))
+                && ((!goes_whole && trim.references == References::Keep)
+                    || (limit > 0 && trimmed.count + count > limit))
             {
                 break;
             }
@@ -251,10 +260,10 @@ impl Stream {
             if goes_whole && trim.references == References::Keep {
                 self.nodes.remove(&first);
                 self.len -= count;
-                trimmed += count;
+                trimmed.count += count;
                 continue;
             }
-            trimmed += self.trim_node(first, trim);
+            self.trim_node(first, trim, &mut trimmed);
             if !goes_whole {
                 break;
             }
@@ -263,8 +272,8 @@ impl Stream {
     }
 
     /// Deletes entries of one node individually, until the trim threshold is reached.
-    fn trim_node(&mut self, first: StreamId, trim: Trim) -> u64 {
-        let Some(node) = self.nodes.get(&first) else { return 0 };
+    fn trim_node(&mut self, first: StreamId, trim: Trim, trimmed: &mut Trimmed) {
+        let Some(node) = self.nodes.get(&first) else { return };
         let mut places = Vec::new();
         let mut doomed = Vec::new();
         for entry in node.entries(first).filter(|entry| !entry.is_deleted) {
@@ -281,15 +290,16 @@ impl Stream {
             }
         }
         if places.is_empty() {
-            return 0;
+            return;
         }
+        trimmed.count += doomed.len() as u64;
+        trimmed.last = doomed.last().copied();
         if trim.references == References::Delete {
             for id in doomed {
                 self.forget_references(id);
             }
         }
         self.delete_at_offsets(first, &places);
-        places.len() as u64
     }
 
     /// Deletes the entries at these offsets of a node. Removes the node if no entry remains.
@@ -301,6 +311,11 @@ impl Stream {
             node.delete(places);
         }
         self.len -= places.len() as u64;
+    }
+
+    /// Whether any idempotency record is stored, even an expired one.
+    pub(crate) fn has_idempotency_records(&self) -> bool {
+        self.additions.as_ref().is_some_and(|records| records.producers(0).next().is_some())
     }
 
     /// Iterates over the groups in order of their names.
@@ -361,8 +376,7 @@ impl Stream {
         let last = all.saturating_sub(samples).min(samples);
         let from_end = self.nodes.iter_back_from(Bound::Unbounded::<&StreamId>).take(last);
         let sampled = self.nodes.iter().take(first).chain(from_end);
-        let bytes: usize = sampled.map(|(_, node)| node.memory_bytes()).sum();
-        let content = (bytes as u128 * all as u128 / (first + last).max(1) as u128) as usize;
+        let content = SizeSample::total_of(sampled.map(|(_, node)| node.memory_bytes()), all);
         let groups = self.groups().map(|(name, group)| name.bytes().len() + 24 + group.sampled_bytes(samples));
         let groups = estimate_total(groups, self.groups.len(), samples);
         let additions = self.additions.as_ref().map_or(0, |additions| additions.sampled_bytes(samples));
@@ -449,17 +463,9 @@ impl<'a> Iterator for RangeBack<'a> {
     }
 }
 
-/// Estimates the sum of `count` sizes from the first ones. The others count with the median, so that one group with a
-/// large backlog is not multiplied.
+/// Estimates the sum of `count` sizes of groups, consumers or producers from the first ones.
 fn estimate_total(sizes: impl Iterator<Item = usize>, count: usize, samples: usize) -> usize {
-    let measured_max = samples.saturating_mul(NAMES_PER_SAMPLE);
-    if count <= measured_max {
-        return sizes.sum();
-    }
-    let mut measured: Vec<usize> = sizes.take(measured_max).collect();
-    measured.sort_unstable();
-    let median = measured.get(measured.len() / 2).copied().unwrap_or(0);
-    measured.iter().sum::<usize>() + median * (count - measured.len())
+    SizeSample::total_of(sizes.take(samples.saturating_mul(NAMES_PER_SAMPLE)), count)
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ const FREED_NAMES_MAX: usize = 16 * 1024;
 /// Frees templates that have no owner.
 ///
 /// # Safety
-/// No reference to a template that was taken from a `HashRef` or its iterator may be used after its entry has been
-/// changed or freed. Nor may the bytes of such an entry's value be stored in a new entry.
+/// The bytes of a template hash's value must not be stored in a new entry after their own entry has been changed or freed.
+/// Nor may a template's number be changed within an entry.
 pub unsafe fn free_unused_templates() {
     let mut known = lock();
     let Some(known) = known.as_mut() else { return };
@@ -29,4 +29,53 @@ pub unsafe fn free_unused_templates() {
         known.free_numbers.push(number);
         false
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{HeldTemplate, Shape, Template};
+    use super::*;
+    use crate::released;
+    use crate::storage::{Encoding, NewValue, OwnedEntry, Type};
+
+    fn entry_with_field(name: &[u8]) -> OwnedEntry {
+        let template = HeldTemplate::share([name].into_iter()).unwrap();
+        let value = template.number().to_le_bytes();
+        OwnedEntry::create(b"key", NewValue::Bytes(Encoding::Template, &value), Type::Hash, None, 0)
+    }
+
+    fn survives_sweep(name: &[u8]) -> bool {
+        // SAFETY: this crate's tests create a template hash only while its template has another owner.
+        unsafe { free_unused_templates() };
+        Shape::sorted([name].into_iter()).find([name].into_iter()).is_some()
+    }
+
+    #[test]
+    fn a_template_is_freed_after_its_last_entry_while_other_threads_read_and_sweep() {
+        std::thread::scope(|scope| {
+            for name in [&b"swept 1"[..], b"swept 2", b"swept 3"] {
+                scope.spawn(move || {
+                    for _ in 0..20 {
+                        let first = entry_with_field(name);
+                        let second = entry_with_field(name);
+                        let (template, _) = Template::of_entry(second.read()).unwrap();
+                        drop(first);
+                        assert!(survives_sweep(name));
+                        assert_eq!(template.name(0), Some(name));
+                        drop(second);
+                        assert!(!survives_sweep(name));
+                    }
+                });
+            }
+        });
+    }
+
+    #[test]
+    fn the_released_view_of_a_hash_pins_its_template() {
+        let entry = entry_with_field(b"pinned");
+        let Some(released::HashRef::Template(template, _)) = released::HashRef::of(entry.read()) else { panic!() };
+        drop(entry);
+        assert!(survives_sweep(b"pinned"));
+        assert_eq!(template.name(0), Some(&b"pinned"[..]));
+    }
 }

@@ -12,6 +12,7 @@ use std::ops::{Bound, Range};
 use super::score_leaf::{MEMBERS_MAX, ScoreLeaf, compare};
 use crate::storage::mover::{Mover, TreePath};
 use crate::storage::shared::Shared;
+use crate::storage::size_sample::SizeSample;
 
 const CHILDREN_MAX: usize = 128;
 const CHILDREN_SPARSE: usize = CHILDREN_MAX / 4;
@@ -280,24 +281,23 @@ impl ScoreTree {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 
-    /// Like `memory_bytes`, from at most `samples` leaves.
+    /// Like `memory_bytes`, from about `samples` leaves.
     pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
         let per_leaf = size_of::<Node>() + 2 * size_of::<u64>() + size_of::<Box<[u8]>>();
-        let mut bytes = 0;
-        let mut seen = 0;
+        let mut sample = SizeSample::default();
         let mut rank = 0;
         let mut leaves = 0;
+        let mut step = 0;
         while let Some((leaf, index)) = self.leaf_at(rank) {
-            bytes += leaf.memory_bytes() + per_leaf;
-            seen += leaf.count() as u64;
+            sample.add(leaf.memory_bytes() + per_leaf, leaf.count() as u64);
             leaves += 1;
-            let next = rank + (leaf.count() - index) as u64;
-            if leaves >= samples {
-                return (bytes as u128 * u128::from(self.len) / u128::from(seen.max(1))) as usize;
+            if leaves == samples / 8 {
+                // The members' sizes may depend on their scores, so the other samples are spread over all ranks.
+                step = self.len / samples as u64;
             }
-            rank = next;
+            rank += step.max((leaf.count() - index) as u64);
         }
-        bytes
+        sample.total(self.len)
     }
 
     /// Panics if an invariant of the structure is violated.

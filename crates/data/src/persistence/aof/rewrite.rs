@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::reader::ARGUMENT_MAX;
-use russet_core::internal::{LentString, subkey};
+use russet_core::internal::{LentString, has_sorted_template, subkey};
 
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
@@ -270,6 +270,11 @@ impl CommandSink {
 
     fn write_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(hash) = HashRef::of(entry) else { return Ok(()) };
+        if has_sorted_template(entry) && hash.len() > 1 {
+            // This is how HIMPORT is propagated. HMSET would give each hash its own copy of the names.
+            self.command(&[b"RESTORE", key, b"0", &encode::dump_widely(entry), b"REPLACE"]);
+            return Ok(());
+        }
         let args_per_field = 2;
         self.write_in_batches(b"HMSET", key, hash.len(), args_per_field, hash.iter(), |sink, field| {
             sink.element(field.name);
@@ -378,11 +383,13 @@ impl CommandSink {
     /// Writes a stream: its messages, its metadata, its consumer groups, and its idempotency records.
     fn write_stream(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(stream) = stream::read(entry) else { return Ok(()) };
-        // Only an existing message can become pending, so a placeholder stands for each one that is gone.
+        // Only an existing message can become pending or get a record, so a placeholder stands for each one that is gone.
         // IDs above the stream's last ID get none, because XSETID cannot set a last ID below an existing message.
         let pending = stream.groups().flat_map(|(_, group)| group.pending().iter().map(|(id, _)| *id));
+        let producers = stream.additions.iter().flat_map(|records| records.producers(0));
+        let recorded = producers.flat_map(|(_, records)| records.map(|(_, id)| id));
         let gone: BTreeSet<StreamId> =
-            pending.filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
+            pending.chain(recorded).filter(|id| *id <= stream.last_id && stream.get(*id).is_none()).collect();
         let first_id = self.write_messages(key, stream, &gone)?;
         if stream.is_empty() && gone.is_empty() {
             // Adding a message and trimming it at once creates an empty stream.
@@ -394,6 +401,7 @@ impl CommandSink {
         for (name, group) in stream.groups() {
             self.write_consumer_group(key, name.bytes(), group)?;
         }
+        self.write_idempotency_records(key, stream)?;
         if !gone.is_empty() {
             // Remove the placeholders again. Those before the first message are trimmed instead of deleted, because
             // XDEL would raise the greatest deleted ID.
@@ -404,7 +412,7 @@ impl CommandSink {
             self.command(&[b"XTRIM", key, b"MAXLEN", stream.len().to_string().as_bytes()]);
             self.write_stream_ids(key, stream, stream.entries_added);
         }
-        self.write_idempotency_records(key, stream)
+        Ok(())
     }
 
     /// Writes the messages of a stream and a placeholder for each ID in `gone`, all in the order of their IDs. Returns
@@ -439,7 +447,7 @@ impl CommandSink {
         Ok(first_id)
     }
 
-    /// Adds a dummy message in place of a deleted one that is still pending. `write_stream` removes it again.
+    /// Adds a dummy message in place of a deleted one that is still referenced. `write_stream` removes it again.
     fn write_placeholder(&mut self, key: &[u8], id: StreamId) -> io::Result<()> {
         self.command(&[b"XADD", key, id.to_string().as_bytes(), b"x", b"y"]);
         self.flush_if_full()
@@ -492,9 +500,9 @@ impl CommandSink {
         Ok(())
     }
 
-    /// Writes the stream's idempotency records. Only records of existing entries can be expressed as commands.
+    /// Writes the stream's idempotency settings and records. Their entries or placeholders must exist.
     fn write_idempotency_records(&mut self, key: &[u8], stream: &Stream) -> io::Result<()> {
-        if (stream.idmp_duration, stream.idmp_maxsize) != stream::IDMP_DEFAULTS {
+        if stream.additions.is_some() || (stream.idmp_duration, stream.idmp_maxsize) != stream::IDMP_DEFAULTS {
             let duration = stream.idmp_duration.to_string();
             let maxsize = stream.idmp_maxsize.to_string();
             let duration = duration.as_bytes();
@@ -505,7 +513,7 @@ impl CommandSink {
         let since = 0;
         let producers = stream.additions.iter().flat_map(|records| records.producers(since));
         for (producer, records) in producers {
-            for (idempotency_id, entry_id) in records.filter(|(_, entry_id)| stream.get(*entry_id).is_some()) {
+            for (idempotency_id, entry_id) in records.filter(|(_, entry_id)| *entry_id <= stream.last_id) {
                 let entry_id = entry_id.to_string();
                 self.command(&[b"XIDMPRECORD", key, producer.bytes(), idempotency_id.bytes(), entry_id.as_bytes()]);
                 self.flush_if_full()?;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use russet_core::internal::{TEMPLATE_HINT_FIELD, expect_templates};
+
 use crate::base::disk::reason;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
@@ -580,6 +582,10 @@ impl<'a> RdbLoader<'a> {
                 let now = self.options.now.seconds();
                 let age = now.saturating_sub(text.parse().unwrap_or(now));
                 log::notice(&format!("RDB age {} seconds", age.max(0)));
+            }
+            TEMPLATE_HINT_FIELD => {
+                expect_templates(&text);
+                return;
             }
             b"used-mem" => {
                 let bytes: f64 = text.parse().unwrap_or(0.0);

@@ -9,12 +9,15 @@
 //! FF crc64
 //! ```
 //! Databases may alternate: a snapshot first takes the keys that are about to change, in any database.
+//! The AUX fields that hint at hash templates stand between the keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use russet_core::internal::{TEMPLATE_HINT_FIELD, TemplateHints};
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::time::UnixMillis;
@@ -133,6 +136,7 @@ pub struct RdbWriter {
     failed: Option<io::Error>,
     db: Option<DbIndex>,
     begun: bool,
+    template_hints: TemplateHints,
     /// The number of keys that were omitted from the file, by the name of their type.
     left_out: BTreeMap<&'static str, usize>,
     pub(crate) workers: Option<(Workers, Ledger)>,
@@ -223,6 +227,7 @@ impl RdbWriter {
             failed: None,
             db: None,
             begun: false,
+            template_hints: TemplateHints::default(),
             left_out: BTreeMap::new(),
             workers: None,
             pending: VecDeque::new(),
@@ -263,9 +268,7 @@ impl RdbWriter {
         let signature = self.options.signature();
         self.buffer.extend_from_slice(signature.as_bytes());
         for (name, value) in std::mem::take(&mut self.options.aux) {
-            self.buffer.push(opcode::AUX);
-            encode::string(self, name.as_bytes(), Compression::None);
-            encode::string(self, &value, Compression::None);
+            self.aux(name.as_bytes(), &value);
         }
         if !self.options.omits_module_types {
             indexes::write(self, &self.options.catalog.clone());
@@ -283,6 +286,12 @@ impl RdbWriter {
         }
         // Create the file now, because encoding the first keys may take long.
         self.flush();
+    }
+
+    fn aux(&mut self, name: &[u8], value: &[u8]) {
+        self.buffer.push(opcode::AUX);
+        encode::string(self, name, Compression::None);
+        encode::string(self, value, Compression::None);
     }
 
     fn select(&mut self, db: DbIndex) {
@@ -377,6 +386,9 @@ impl PieceSink for RdbWriter {
 
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
+        if let Some(hint) = self.template_hints.before(piece.iter().map(|(_, entry)| entry)) {
+            self.aux(TEMPLATE_HINT_FIELD, hint.as_bytes());
+        }
         let options = KeyOptions::of(&self.options);
         let keys = piece.len();
         if self.submit(piece, options) {
@@ -408,7 +420,9 @@ impl PieceSink for RdbWriter {
         self.begin();
         self.write_pending(0)?;
         for (name, count) in &self.left_out {
-            log::warning(&format!("Omitted {count} keys of type {name}, which the target format does not support."));
+            log::unlimited_warning(&format!(
+                "Omitted {count} keys of type {name}, which the target format does not support."
+            ));
         }
         if !self.options.omits_module_types {
             indexes::write_dictionaries(self, &self.options.catalog.clone());

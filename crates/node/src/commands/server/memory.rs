@@ -152,7 +152,7 @@ fn memory_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("STATS", &["Reports a breakdown of memory usage."]),
             (
                 "USAGE <key> [SAMPLES <count>]",
-                &["Estimates the bytes that a key and its value use. SAMPLES is 5 by default; 0 means all."],
+                &["Estimates the bytes that a key and its value use. SAMPLES is at least 256; 0 means all."],
             ),
         ],
     );
@@ -318,8 +318,9 @@ const MEMORY_USAGE: Command = Command {
     handler: Handler::Server(memory_usage),
 };
 fn memory_usage(cx: &mut ServerContext<'_>) -> CommandResult {
-    const SAMPLES_DEFAULT: usize = 5;
-    let mut samples = SAMPLES_DEFAULT;
+    /// Fewer samples give wrong results for uneven values.
+    const SAMPLES_MIN: NonZeroUsize = NonZeroUsize::new(256).unwrap();
+    let mut samples = SAMPLES_MIN.get();
     let mut args = Args::new(cx.argv, 3);
     while args.left() > 0 {
         if !args.take_word("samples") || args.left() == 0 {
@@ -328,7 +329,7 @@ fn memory_usage(cx: &mut ServerContext<'_>) -> CommandResult {
         samples = usize::try_from(args.integer()?).map_err(|_| CommandError::Syntax)?;
     }
     // SAMPLES 0 measures every node that holds elements.
-    let samples = NonZeroUsize::new(samples).unwrap_or(NonZeroUsize::MAX);
+    let samples = NonZeroUsize::new(samples).unwrap_or(NonZeroUsize::MAX).max(SAMPLES_MIN);
     let db = cx.db_index();
     match cx.server.keyspace.db(db).peek(cx.argv[2]) {
         Some(entry) => cx.reply.int(usage(entry, samples) as i64),

@@ -276,16 +276,24 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             last
         }
     };
+    // Redis and earlier releases propagate only a duplicate with `*`. It adds nothing, even if its record is gone here.
+    if is_repeated && idempotency_key.is_some() && matches!(options.id, RequestedId::Auto) {
+        cx.reply.null();
+        return Ok(Outcome::Done);
+    }
     let id = options.id.after(last, now)?;
     if pairs.iter().map(|text| text.len()).sum::<usize>() > NODE_BYTES_MAX {
         return Err(CommandError::err("Elements are too large to be stored"));
     }
-    if write_entry(&mut cx.db, key)?.is_none() {
+    let is_new_stream = write_entry(&mut cx.db, key)?.is_none();
+    if is_new_stream {
         let stream = new_stream(cx);
         cx.db.add_key(key, Type::Stream, stream::new_value(stream), None);
+    } else if idempotency_key.is_some() && !is_repeated {
+        propagate_settings_before_first_record(cx, key);
     }
     let mut argv = Vec::new();
-    if cx.propagates() && (options.trim.is_approximate() || !matches!(options.id, RequestedId::Exact(_))) {
+    if cx.propagates() && (options.trim.depends_on_nodes() || !matches!(options.id, RequestedId::Exact(_))) {
         argv = trim::owned(cx.argv);
         if !matches!(options.id, RequestedId::Exact(_)) {
             argv[options.id_at] = id.to_string().into_bytes();
@@ -298,12 +306,13 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             let since = idmp_cutoff_for_write(stream, now, is_repeated);
             record_idempotency_id(stream, producer, name, id, since);
         }
-        let trimmed = trim.map_or(0, |trim| stream.trim(trim));
+        let trimmed = trim.map(|trim| stream.trim_entries(trim)).unwrap_or_default();
         if !argv.is_empty() {
-            options.trim.rewrite_as_exact(stream, &mut argv);
+            options.trim.rewrite_as_exact(stream, trimmed, &mut argv);
         }
-        trimmed
+        trimmed.count
     })?;
+    let trimmed = trimmed.unwrap_or(0);
     if idempotency_key.is_some() {
         record_extended_features(cx);
         cx.db.note_idempotency_record(key);
@@ -311,8 +320,20 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.ready(key);
     cx.db.modified(key);
     cx.db.notify(Notify::STREAM, "xadd", key);
-    trim::notify_trimmed(cx, key, trimmed.unwrap_or(0));
-    if !argv.is_empty() {
+    trim::notify_trimmed(cx, key, trimmed);
+    if let Some((producer, name)) = &idempotency_key
+        && is_new_stream
+        && !is_repeated
+    {
+        // The settings must follow the stream's creation, and precede its first record.
+        let id = id.to_string();
+        cx.propagate_as(&[&[b"XADD", key, id.as_bytes()], pairs].concat());
+        propagate_settings(cx, key);
+        cx.propagate_as(&[b"XIDMPRECORD", key, producer, name, id.as_bytes()]);
+        if trimmed > 0 {
+            cx.propagate_as(&[b"XTRIM", key, b"MAXLEN", b"0"]);
+        }
+    } else if !argv.is_empty() {
         trim::propagate_owned(cx, &argv);
     }
     reply_id(&mut cx.reply, id);
@@ -345,8 +366,26 @@ fn find_duplicate(
     .flatten();
     if found.is_some() {
         cx.db.count_changes(1);
+        // This command changes nothing. It makes WAIT and WAITAOF cover the original entry, which precedes it.
+        cx.propagate_as(&[b"XTRIM", key, b"MINID", b"0"]);
     }
     Ok(found)
+}
+
+/// A stream's copies start with their own servers' `stream-idmp-*`. They get this server's settings only once those
+/// matter, because servers without idempotency do not know XCFGSET.
+fn propagate_settings_before_first_record(cx: &mut DataContext<'_>, key: &[u8]) {
+    let has_records = cx.db.view(key).and_then(stream::read).is_some_and(Stream::has_idempotency_records);
+    if !has_records {
+        propagate_settings(cx, key);
+    }
+}
+
+fn propagate_settings(cx: &mut DataContext<'_>, key: &[u8]) {
+    let Some(stream) = cx.db.view(key).and_then(stream::read) else { return };
+    let duration = stream.idmp_duration.to_string();
+    let maxsize = stream.idmp_maxsize.to_string();
+    cx.propagate_as(&[b"XCFGSET", key, b"IDMP-DURATION", duration.as_bytes(), b"IDMP-MAXSIZE", maxsize.as_bytes()]);
 }
 
 fn record_idempotency_id(stream: &mut Stream, producer: &[u8], name: &[u8], id: StreamId, since: u64) {
@@ -378,6 +417,8 @@ fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
         Some(known) if known == entry => {}
         Some(_) => return Err(CommandError::err("IID already exists for this producer with a different stream ID")),
         None => {
+            propagate_settings_before_first_record(cx, key);
+            cx.propagate_as(cx.argv);
             change(&mut cx.db, key, |stream| {
                 let since = idmp_cutoff_for_write(stream, now, is_repeated);
                 record_idempotency_id(stream, producer, name, entry, since);
@@ -426,15 +467,16 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
             return false;
         }
         (stream.idmp_duration, stream.idmp_maxsize) = new;
-        if let Some(additions) = &mut stream.additions {
-            additions.forget();
-        }
+        // Files store the settings of a stream that has `additions`, even if they equal the built-in defaults.
+        stream.additions.get_or_insert_default().forget();
         true
     })?;
     if is_changed == Some(true) {
         record_extended_features(cx);
         cx.db.count_changes(1);
     }
+    // A copy may have other settings, even if nothing has changed here.
+    propagate_settings(cx, key);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

@@ -1,6 +1,7 @@
 //! Deleting entries by ID and by trimming.
 
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -214,16 +215,16 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
     let trimmed = match write_entry(&mut cx.db, key)? {
         Some(mut entry) => match stream::write(&mut entry) {
             Some(stream) => {
-                let trimmed = stream.trim(trim);
-                options.rewrite_as_exact(stream, &mut argv);
-                trimmed
+                let trimmed = stream.trim_entries(trim);
+                options.rewrite_as_exact(stream, trimmed, &mut argv);
+                trimmed.count
             }
             None => 0,
         },
         None => 0,
     };
     trim::notify_trimmed(cx, key, trimmed);
-    if trimmed > 0 && options.is_approximate() {
+    if trimmed > 0 && options.depends_on_nodes() {
         trim::propagate_owned(cx, &argv);
     }
     cx.reply.int(trimmed as i64);

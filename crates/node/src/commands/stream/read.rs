@@ -435,11 +435,7 @@ fn serve_group(
     if created_consumer {
         notify_consumer_created(cx, key);
     }
-    if from == Start::New {
-        propagate_deliveries(cx, key, (group, consumer), &delivered, created_consumer, options.noack);
-    } else if created_consumer {
-        cx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
-    }
+    propagate_deliveries(cx, key, (group, consumer), &delivered, created_consumer, options.noack);
     Ok(is_served)
 }
 

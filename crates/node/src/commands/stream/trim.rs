@@ -1,5 +1,7 @@
 //! The trimming options of XADD and XTRIM, and the propagation of a trim.
 
+use russet_core::internal::Trimmed;
+
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::server::DataContext;
@@ -100,25 +102,48 @@ impl TrimOptions {
         })
     }
 
-    /// Rewrites an approximate trim in `argv` to its exact result, so that replay is deterministic.
-    pub fn rewrite_as_exact(&self, stream: &Stream, argv: &mut [Vec<u8>]) {
-        let Some(strategy) = self.strategy.filter(|strategy| strategy.is_approximate) else { return };
+    /// Rewrites the trim in `argv`, so that it has the same result on a stream with other nodes.
+    pub fn rewrite_as_exact(&self, stream: &Stream, trimmed: Trimmed, argv: &mut [Vec<u8>]) {
+        let Some(strategy) = self.strategy else { return };
+        if !self.depends_on_nodes() {
+            return;
+        }
+        let (keyword, threshold) = match self.exact_threshold(strategy.threshold, stream, trimmed) {
+            Threshold::MaxLen(len) => ("MAXLEN", len.to_string()),
+            Threshold::MinId(id) => ("MINID", id.to_string()),
+        };
+        let keyword_at = strategy.at - 1 - usize::from(strategy.has_operator);
+        if !argv[keyword_at].eq_ignore_ascii_case(keyword.as_bytes()) {
+            argv[keyword_at] = keyword.into();
+        }
         if strategy.has_operator {
             argv[strategy.at - 1] = b"=".to_vec();
         }
-        argv[strategy.at] = match strategy.threshold {
-            Threshold::MaxLen(_) => stream.len().to_string().into_bytes(),
-            Threshold::MinId(_) => {
-                // Use the first stored entry, even if it is marked deleted: everything before it was trimmed.
-                let first = stream.nodes().next().map_or(StreamId::MAX, |(id, _)| id);
-                first.to_string().into_bytes()
-            }
-        };
+        argv[strategy.at] = threshold.into_bytes();
     }
 
-    /// Must the request be rewritten for propagation?
-    pub fn is_approximate(&self) -> bool {
-        self.strategy.is_some_and(|strategy| strategy.is_approximate)
+    /// The threshold with which an exact trim removes the same entries.
+    fn exact_threshold(&self, requested: Threshold, stream: &Stream, trimmed: Trimmed) -> Threshold {
+        match (self.references.unwrap_or(References::Keep), requested) {
+            (References::Keep | References::Delete, Threshold::MaxLen(_)) => Threshold::MaxLen(stream.len()),
+            (References::Keep, Threshold::MinId(_)) => {
+                // Use the first stored entry, even if it is marked deleted: everything before it was trimmed.
+                let first = stream.nodes().next().map_or(StreamId::MAX, |(id, _)| id);
+                Threshold::MinId(first)
+            }
+            _ => match trimmed.last {
+                Some(last) => last.next().map_or(Threshold::MaxLen(0), Threshold::MinId),
+                None => Threshold::MinId(StreamId::MIN),
+            },
+        }
+    }
+
+    /// Does the result depend on how the entries are divided into nodes? As in Redis, MAXLEN with ACKED stops after
+    /// the node in which it could have reached its length.
+    pub fn depends_on_nodes(&self) -> bool {
+        let Some(strategy) = self.strategy else { return false };
+        let is_by_length = matches!(strategy.threshold, Threshold::MaxLen(_));
+        strategy.is_approximate || (is_by_length && self.references == Some(References::Acknowledged))
     }
 }
 

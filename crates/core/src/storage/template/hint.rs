@@ -1,0 +1,46 @@
+//! Hints in an RDB file, by which a loader gives even the first hash of each sorted template that template again.
+//!
+//! A hint is an AUX field that precedes that hash. Its value is a list of `Shape::names_hash`, in hexadecimal and
+//! separated by spaces. The hashes are stored in full, so other servers can skip the field.
+
+use std::collections::BTreeSet;
+
+use super::{SEEN_MIN, Shape, Template, TemplateKind, lock, totals};
+use crate::storage::EntryRef;
+
+/// The name of the AUX field.
+pub const TEMPLATE_HINT_FIELD: &[u8] = b"russet-templates";
+
+/// The templates for which one file has hints.
+#[derive(Default)]
+pub struct TemplateHints {
+    written: BTreeSet<u64>,
+}
+
+impl TemplateHints {
+    /// The hint that must precede these entries. None if they have no further template.
+    pub fn before<'e>(&mut self, entries: impl Iterator<Item = EntryRef<'e>>) -> Option<String> {
+        let (template_count, _) = totals();
+        if template_count == 0 {
+            return None;
+        }
+        let mut words = Vec::new();
+        for (template, _) in entries.filter_map(Template::of_entry) {
+            let Shape { kind, names_hash } = template.shape;
+            if matches!(kind, TemplateKind::Sorted) && self.written.insert(names_hash) {
+                words.push(format!("{names_hash:x}"));
+            }
+        }
+        (!words.is_empty()).then(|| words.join(" "))
+    }
+}
+
+/// Makes the next hash of each shape in `hint` create its template. Malformed words are ignored.
+pub fn expect_templates(hint: &str) {
+    let mut known = lock();
+    let known = known.get_or_insert_default();
+    for names_hash in hint.split(' ').filter_map(|word| u64::from_str_radix(word, 16).ok()) {
+        // Even an existing template needs the count, because it may be freed before its next hash is loaded.
+        *known.occurrences(Shape { kind: TemplateKind::Sorted, names_hash }) = SEEN_MIN;
+    }
+}
