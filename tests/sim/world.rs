@@ -142,9 +142,12 @@ fn listen_to_logs() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let is_shown = crate::environment::flag("RUSSET_SIM_LOG");
-        let sink = move |_, text: &str| {
+        let sink = move |level, text: &str| {
+            let (node, us) = SPEAKER.get();
+            if level >= russet::base::log::Level::Notice {
+                uncounted(|| crate::log_rate::record(node, us, text));
+            }
             if is_shown {
-                let (node, us) = SPEAKER.get();
                 println!("{}.{:06} {node}: {text}", us / 1_000_000, us % 1_000_000);
             }
             if let Some((wanted, count)) = COUNTED.get()
@@ -157,6 +160,10 @@ fn listen_to_logs() {
             }
         };
         russet::base::log::set_sink(Box::new(sink));
+        russet_core::internal::set_log_filter(|site, level, text| {
+            let (node, us) = SPEAKER.get();
+            uncounted(|| crate::log_rate::admit(node, us, site, level, text))
+        });
     });
 }
 

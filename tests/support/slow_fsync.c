@@ -1,5 +1,7 @@
 /* Preloaded into a server, this delays each fsync by the milliseconds in the file that RUSSET_TEST_FSYNC_FILE names.
- * A negative number blocks the call until the file changes. */
+ * A negative number blocks the call until the file changes. It also blocks writeback and truncation. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -28,4 +30,15 @@ int fsync(int file) {
 int fdatasync(int file) {
   delay();
   return syscall(SYS_fdatasync, file);
+}
+
+int sync_file_range(int file, off64_t offset, off64_t bytes, unsigned flags) {
+  if (delay_ms() < 0) delay();
+  int (*real)(int, off64_t, off64_t, unsigned) = dlsym(RTLD_NEXT, "sync_file_range");
+  return real(file, offset, bytes, flags);
+}
+
+int ftruncate64(int file, off64_t length) {
+  if (delay_ms() < 0) delay();
+  return syscall(SYS_ftruncate, file, length);
 }

@@ -134,3 +134,19 @@ fn lines_show_the_current_role() {
     let log = Server::start(&["--sentinel"]).log();
     assert!(log.lines().all(|line| line.contains(":X ")), "{log}");
 }
+
+#[test]
+fn a_repeated_warning_is_summarized_but_the_lines_of_a_script_are_not() {
+    let mut server = Server::start(&[]);
+    wait_until("it serves", || server.ask("DBSIZE") == ":0");
+    server.ask("EVAL \"for i = 1, 100 do redis.log(redis.LOG_WARNING, 'from a script') end\" 0");
+    server.ask("DEBUG SET-SKIP-CHECKSUM-VALIDATION 1");
+    for _ in 0..100 {
+        assert_eq!(server.ask(r#"RESTORE key 0 "\x00\x30\x0a\x0012345678""#), "-ERR Bad data format");
+    }
+    wait_until("the summary is logged", || server.log().contains("similar lines suppressed)"));
+    server.ask("SHUTDOWN NOSAVE");
+    server.exit_status();
+    assert!(server.log().matches("integrity check failed").count() < 10, "{}", server.log());
+    assert_eq!(server.log().matches("from a script").count(), 100);
+}

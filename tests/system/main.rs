@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cluster_tool;
+mod copies;
 mod deploy;
 mod dev_scripts;
 mod features;
@@ -18,6 +19,8 @@ mod replication;
 mod sentinel;
 #[cfg(target_os = "linux")]
 mod shared_faults;
+#[cfg(target_os = "linux")]
+mod stalled_disk;
 mod tls;
 mod tools;
 mod upgrade;

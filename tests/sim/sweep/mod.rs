@@ -1,7 +1,7 @@
 //! Enumerates faults: every partition of a deployment (`partitions`), every step of a procedure (`steps`), the same
 //! fault or failover on several nodes (`shared_faults`, `joint_failovers`), and the changes that a node can miss
 //! (`absences`). The cases check progress while a fault lasts (`progress`), and safety after it. Different faults that
-//! overlap are left to the random episodes.
+//! overlap are left to the random episodes. No case may flood a log (`log_rate`).
 //!
 //! `cargo test` runs a seeded sample. `scripts/sweep` runs all cases, and sets these variables:
 //! - `RUSSET_SWEEP_ONE_IN=N` runs one case in N.
@@ -58,7 +58,7 @@ fn run_cases(title: &str, cases: &[impl Case], sample_size: u64) {
     let work = || {
         let mut results = Vec::new();
         while let Some(case) = selected.get(next_index.fetch_add(1, Ordering::Relaxed)) {
-            let result = catch_unwind(AssertUnwindSafe(|| case.run()));
+            let result = catch_unwind(AssertUnwindSafe(|| crate::log_rate::check(|| case.run())));
             let result = result.unwrap_or_else(|_| Err("panic".to_owned()));
             if let Err(why) = &result {
                 println!("FAILED {case}: {why}");

@@ -107,7 +107,7 @@ fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers:
     let mut throttle = lock(&shared.scrape_throttle);
     throttle.charge(caller.addr.ip(), Instant::now())?;
     let Some(user) = state.authenticate(&credentials[..colon], &credentials[colon + 1..]) else {
-        log::notice(&format!("Wrong user name or password for /metrics from {}", caller.addr));
+        log::limited_notice(&format!("Wrong user name or password for /metrics from {}", caller.addr));
         return Err(unauthorized());
     };
     throttle.refund(caller.addr.ip());

@@ -436,7 +436,7 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
         return Err(CommandError::err("PSYNC FAILOVER replid must match my replid."));
     }
     sync_replication::check_member(cx.server, "FAILOVER TAKEOVER")?;
-    log::warning(&format!("Failover request received for replid {replid}."));
+    log::unlimited_warning(&format!("Failover request received for replid {replid}."));
     replica::promote(cx.server);
     if let Some(sync) = &mut cx.server.sync_replication {
         sync.is_successor = true;

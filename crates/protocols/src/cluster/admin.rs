@@ -418,10 +418,10 @@ impl Cluster {
         }
         self.end_manual_failover();
         match how {
-            Failover::Agreed => log::warning("Manual failover user request accepted."),
-            Failover::Force => log::warning("Forced failover user request accepted."),
+            Failover::Agreed => log::unlimited_warning("Manual failover user request accepted."),
+            Failover::Force => log::unlimited_warning("Forced failover user request accepted."),
             Failover::Takeover => {
-                log::warning("Taking over the master (user request).");
+                log::unlimited_warning("Taking over the master (user request).");
                 // Skip any epochs that the master may have taken without this node's knowledge.
                 self.current_epoch += super::election::EPOCHS_AHEAD;
                 // A master needs recent contact with a majority, but as a replica this node has skipped pings.

@@ -510,7 +510,10 @@ impl Cluster {
     /// hostname, that address is forgotten.
     fn handle_id_mismatch(&mut self, target: NodeKey, is_by_name: bool) {
         let Some(node) = self.nodes.get_mut(target) else { return };
-        log::notice(&format!("Node ID mismatch: a different node replied at the address of node {}", node.shown()));
+        log::limited_notice(&format!(
+            "Node ID mismatch: a different node replied at the address of node {}",
+            node.shown()
+        ));
         // This counts as a failed connection attempt.
         node.misses += 1;
         // The node counts as silent until it is found at another address.
@@ -559,7 +562,7 @@ impl Cluster {
             return;
         }
         myself.address.ip = local_ip.to_owned();
-        log::warning(&format!("IP address for this node updated to {local_ip}"));
+        log::unlimited_warning(&format!("IP address for this node updated to {local_ip}"));
         self.mark_changed(SaveNeed::Lazy);
     }
 
@@ -614,7 +617,7 @@ impl Cluster {
         node.address = address;
         node.flags = node.flags.without(NodeFlags::NOADDR);
         let shown = format!("{}:{}", node.address.ip, node.address.port);
-        log::warning(&format!("Address updated for node {}, now {shown}", node.shown()));
+        log::unlimited_warning(&format!("Address updated for node {}, now {shown}", node.shown()));
         self.mark_changed(SaveNeed::Lazy);
         has_moved
     }

@@ -243,7 +243,7 @@ impl Cluster {
             self.abort_pause();
             return;
         }
-        log::warning(&format!("Manual failover requested by replica {}.", node.shown_with_address()));
+        log::unlimited_warning(&format!("Manual failover requested by replica {}.", node.shown_with_address()));
         let pause_end = self.now.mono.plus_us(timeout_us.saturating_mul(2));
         // `can_arbitrate_with` assumes support in a node that has sent no heartbeat yet, so require a heartbeat.
         let is_revocable = node.process.is_heard && self.can_arbitrate_with(sender);
@@ -333,7 +333,7 @@ impl Cluster {
         let is_revoked = replica.revocation.is_some_and(|revocation| master_epoch > revocation.master_epoch);
         if is_revoked || self.now.mono >= replica.until {
             let outcome = if is_revoked { "aborted: the master has a new epoch" } else { "timed out" };
-            log::warning(&format!("Manual failover {outcome}."));
+            log::unlimited_warning(&format!("Manual failover {outcome}."));
             self.manual.as_replica = None;
             if let Some(master) = self.nodes.myself().master {
                 self.send_signal(master, GAVE_UP);
@@ -342,7 +342,7 @@ impl Cluster {
         }
         let master_run = self.master_node().and_then(|master| master.process.status.run);
         if replica.master_offset.is_some() && replica.master_run != master_run {
-            log::warning("Manual failover aborted: the master has restarted.");
+            log::unlimited_warning("Manual failover aborted: the master has restarted.");
             self.manual.as_replica = None;
         }
     }
@@ -390,7 +390,7 @@ impl Cluster {
         debug_assert!(!self.is_arbitrating(), "an arbitration defers further failovers");
         let now = self.now.mono;
         if now >= master.deadline() {
-            log::warning("Manual failover timed out.");
+            log::unlimited_warning("Manual failover timed out.");
             self.abort_pause();
             // If this master requested the failover for its shutdown, it asks no further replica: a second attempt
             // would use up the time that the shutdown has for its final save.

@@ -282,7 +282,7 @@ impl Cluster {
         self.current_epoch += 1;
         let epoch = self.current_epoch;
         self.nodes.myself_mut().config_epoch = epoch;
-        log::warning(&format!("configEpoch collision with node {other}. configEpoch set to {epoch}"));
+        log::unlimited_warning(&format!("configEpoch collision with node {other}. configEpoch set to {epoch}"));
         self.mark_changed(SaveNeed::Synced);
     }
 }

@@ -91,7 +91,7 @@ impl Sentinel {
             && self.best_replica(name, Reason::Down).is_none()
             && self.send_slaveof(key, None)
         {
-            log::warning(&format!(
+            log::unlimited_warning(&format!(
                 "Promoting {text} again: it has become a replica, and no other node of its in-sync set can be promoted"
             ));
             // Resetting `role_since` delays the next attempt.

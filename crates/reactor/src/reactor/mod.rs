@@ -15,6 +15,7 @@ mod freeze;
 pub mod host;
 mod huge_pages;
 mod jobs;
+mod log_limit;
 mod logging;
 mod net;
 mod ping_responder;

@@ -30,6 +30,8 @@ pub struct ServerExt {
     pub(crate) defrag_progress: super::defrag_progress::DefragProgress,
     /// When a save point may next ask for the RDB file that another server has claimed.
     pub(crate) rdb_claim_at: MonoTime,
+    /// When the AOF was last written although an fsync was running. The next write is postponed again.
+    pub(crate) aof_write_forced_at: MonoTime,
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
     pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
     pub stats: ExtStats,

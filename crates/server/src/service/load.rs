@@ -94,7 +94,7 @@ fn read_manifest(cx: &mut PersistenceContext<'_>) -> bool {
         }
         Err(bad) => {
             for line in bad.report().iter() {
-                log::warning(line);
+                log::unlimited_warning(line);
             }
             false
         }

@@ -358,7 +358,7 @@ fn report_replica_lag(server: &Server) {
         let name = master::name_of(&server.replication, &server.clients, client);
         let lag = replica.lag(now);
         let state = replica.state_name();
-        log::warning(&format!(
+        log::unlimited_warning(&format!(
             "Lagging replica {name} reported offset {behind} behind master, lag={lag}, state={state}."
         ));
     }

@@ -47,7 +47,7 @@ fn a_client_without_key_cert_sign_cannot_issue_a_login_or_a_node_name() {
     let rule = "at depth 1: it signed a certificate, but its keyUsage lacks keyCertSign";
     wait_until("the refusal is logged", || log_of(&subject.authority).contains(rule));
     let log = log_of(&subject.authority);
-    assert_eq!(log.matches("Refusing the TLS certificate of a peer: certificate 'CN=issuer'").count(), 1, "{log}");
+    assert!(log.contains("Refusing the TLS certificate of a peer: certificate 'CN=issuer'"), "{log}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
         }
         (b"error", [line]) => return Err(CommandError::coded(shown(line))),
         (b"log", [line]) => {
-            log::warning(&format!("DEBUG LOG: {}", String::from_utf8_lossy(line)));
+            log::unlimited_warning(&format!("DEBUG LOG: {}", String::from_utf8_lossy(line)));
             cx.reply.ok();
         }
         (b"htstats", [db, rest @ ..]) if rest.len() <= 1 => table_stats(cx, db)?,
@@ -145,7 +145,7 @@ fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandEr
     let path = load::rdb_path(&cx.server.config);
     load::load_now(cx.server, &path, on_existing)
         .map_err(|_| CommandError::err("Error trying to load the RDB dump, check server logs."))?;
-    log::warning("DB reloaded by DEBUG RELOAD");
+    log::unlimited_warning("DB reloaded by DEBUG RELOAD");
     cx.reply.ok();
     Ok(())
 }
@@ -155,7 +155,7 @@ fn load_aof(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     refuse_while_loading(cx)?;
     load::reload_aof(cx.server)
         .map_err(|_| CommandError::err("Error trying to load the AOF files, check server logs."))?;
-    log::warning("Append Only File loaded by DEBUG LOADAOF");
+    log::unlimited_warning("Append Only File loaded by DEBUG LOADAOF");
     cx.reply.ok();
     Ok(())
 }

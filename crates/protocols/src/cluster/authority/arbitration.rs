@@ -203,7 +203,7 @@ impl Cluster {
             self.wake_at(until);
             return;
         }
-        log::warning(
+        log::unlimited_warning(
             "The outcome of the graceful failover is unknown; serving no keys until a majority has decided it",
         );
         arbitration.paused_until = None;
@@ -344,7 +344,7 @@ impl Cluster {
 
     /// Decides the dispute in this node's favor without votes, for CLUSTER FAILOVER TAKEOVER.
     pub(in crate::cluster) fn overrule_arbitration(&mut self) {
-        log::warning("Keeping the slots without a majority (user request).");
+        log::unlimited_warning("Keeping the slots without a majority (user request).");
         // Skip any epochs that the rival may have taken without this node's knowledge.
         self.current_epoch += EPOCHS_AHEAD;
         self.claim_in_epoch(self.current_epoch);

@@ -56,7 +56,7 @@ impl Cluster {
             && fence.is_restart
             && fence.yield_until.is_none()
         {
-            log::warning(&format!(
+            log::unlimited_warning(&format!(
                 "Replica {replica} has data that this master lost in its restart; failing over to it"
             ));
             fence.yield_until = Some(now.mono.plus_us(YIELD_US));
@@ -86,7 +86,7 @@ impl Cluster {
         let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && self.has_disconnected(node)).count();
         let may_be_elected = |node: &Node| can_take_over(node) && self.has_disconnected(node);
         if voters >= self.nodes.quorum() && self.nodes.replicas_of(MYSELF).any(|(_, node)| may_be_elected(node)) {
-            log::warning(
+            log::unlimited_warning(
                 "A replica and a majority of masters closed their links; serving no keys until a majority is back",
             );
             self.authority.fence = Some(Fence::default());
@@ -115,7 +115,7 @@ impl Cluster {
         }
         fence.loaded_at = Some(self.now.mono);
         if former_master_us > 0 {
-            log::warning(&format!(
+            log::unlimited_warning(&format!(
                 "This master crashed before its first save. It waits up to {} seconds for its former master, which may \
                  have newer data. CONFIG SET cluster-replica-validity-factor 0 stops the wait",
                 former_master_us / 1_000_000

@@ -15,20 +15,17 @@ use crate::reactor::bus_auth::{Nonce, Policy, RECORD_BYTES_MAX, Session};
 
 /// The interval, in microseconds, at which the unauthenticated links are counted for INFO.
 const COUNT_US: u64 = 100_000;
-/// The minimum interval between warnings, since a rejected node retries ten times a second.
-const WARNING_US: u64 = 10_000_000;
 
 /// The event loop's state of bus authentication.
 pub(super) struct BusAuth {
     /// The authentication policy that all open links comply with.
     policy: Policy,
     next_count_us: u64,
-    next_warning_us: u64,
 }
 
 impl BusAuth {
     pub(super) fn new(config: &Config) -> BusAuth {
-        BusAuth { policy: Policy::of(config), next_count_us: 0, next_warning_us: 0 }
+        BusAuth { policy: Policy::of(config), next_count_us: 0 }
     }
 }
 
@@ -81,11 +78,6 @@ impl MainLoop {
     pub(super) fn report_auth_failure(&mut self, line: &mut Line) {
         let Some(error) = line.auth.0.as_ref().and_then(|session| session.error()) else { return };
         self.node.server.stats.cluster_bus_auth_failures += 1;
-        let now_us = self.clock.mono_us();
-        if now_us < self.bus_auth.next_warning_us {
-            return;
-        }
-        self.bus_auth.next_warning_us = now_us + WARNING_US;
         let peer = match &mut line.socket {
             Socket::Tcp(stream) => stream.peer_addr().ok(),
             Socket::Tls(stream) => stream.stream().peer_addr().ok(),

@@ -201,6 +201,7 @@ impl MainLoop {
     /// Runs turns until the server shuts down, and returns the exit code of the process. Notifies the supervisor when
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
+        super::log_limit::start();
         super::file_calls::register_event_loop();
         let mut events = Events::with_capacity(1024);
         let mut is_ready = false;
@@ -419,12 +420,13 @@ impl MainLoop {
         self.unaccepted = true;
     }
 
-    /// Frees the expired or unused content of the caches that belong to the process.
+    /// Frees the expired or unused content of the caches that belong to the process, and summarizes suppressed log lines.
     #[cold]
     fn trim_caches(&mut self, now_us: u64) {
         self.trim_at_us = now_us + SHRINK_INTERVAL_US;
         self.shrink_tables();
         sys::free_unused_templates();
+        super::log_limit::log_due_summaries();
         for cache in &self.tls_sessions {
             cache.maintain(russet_server::internal::tls_session_bytes_max(&self.node.server));
         }
@@ -484,6 +486,7 @@ impl MainLoop {
     }
 
     fn shut_down(&mut self) {
+        super::log_limit::log_final_summaries();
         let config = &self.node.server.config;
         if !config.pidfile.is_empty() {
             log::notice("Removing the pid file.");

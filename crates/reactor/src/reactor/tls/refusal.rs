@@ -1,7 +1,7 @@
 //! Why a chain was refused: the certificate and the rule, as a log line and as an error for rustls.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::UnixTime;
@@ -10,10 +10,6 @@ use rustls::{CertificateError, OtherError};
 use super::chain_certificate::ChainCertificate;
 use super::restrictions::Purpose;
 use crate::base::log;
-
-// Anyone who reaches the port can cause a refusal, so the warnings are limited.
-const WARNING_PERIOD_SECONDS: u64 = 60;
-const WARNINGS_PER_PERIOD_MAX: usize = 10;
 
 pub(super) struct Refusal {
     certificate: String,
@@ -44,12 +40,6 @@ pub(super) enum Rule {
     TooComplex,
 }
 
-/// The warnings of the current period.
-struct RecentWarnings {
-    period_start_seconds: u64,
-    lines: Vec<String>,
-}
-
 impl Refusal {
     pub(super) fn new(certificate: &ChainCertificate, depth: usize, rule: Rule) -> Refusal {
         Refusal { certificate: certificate.describe(), depth, rule }
@@ -64,33 +54,8 @@ impl Refusal {
         matches!(self.rule, Rule::UnknownIssuer(_) | Rule::BadSignature)
     }
 
-    /// Logs a warning, or a verbose line if the refusal is a repetition or one of too many.
-    pub(super) fn log(&self, now: UnixTime) {
-        static RECENT: Mutex<RecentWarnings> =
-            Mutex::new(RecentWarnings { period_start_seconds: 0, lines: Vec::new() });
-        let line = format!("Refusing the TLS certificate of a peer: {self}");
-        let is_warning = RECENT.lock().unwrap_or_else(PoisonError::into_inner).insert(&line, now);
-        if is_warning {
-            log::warning(&line);
-        } else {
-            log::verbose(&line);
-        }
-    }
-}
-
-impl RecentWarnings {
-    /// Records the line and returns true if it is new in this period and within the limit.
-    fn insert(&mut self, line: &str, now: UnixTime) -> bool {
-        // The difference is absolute, because the wall clock can be set back.
-        if now.as_secs().abs_diff(self.period_start_seconds) >= WARNING_PERIOD_SECONDS {
-            self.period_start_seconds = now.as_secs();
-            self.lines.clear();
-        }
-        if self.lines.len() >= WARNINGS_PER_PERIOD_MAX || self.lines.iter().any(|logged| logged == line) {
-            return false;
-        }
-        self.lines.push(line.to_owned());
-        true
+    pub(super) fn log(&self) {
+        log::warning(&format!("Refusing the TLS certificate of a peer: {self}"));
     }
 }
 

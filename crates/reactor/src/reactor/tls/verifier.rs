@@ -167,7 +167,7 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, Error> {
         debug_assert_eq!(self.peer.purpose(), Purpose::Client);
         if let Err(refusal) = self.verify(leaf, intermediates, &self.expected_names, now) {
-            refusal.log(now);
+            refusal.log();
             return Err(refusal.into());
         }
         Ok(ClientCertVerified::assertion())
@@ -211,7 +211,7 @@ impl ServerCertVerifier for Verifier {
             _ => &self.expected_names,
         };
         if let Err(refusal) = self.verify(leaf, intermediates, names, now) {
-            refusal.log(now);
+            refusal.log();
             return Err(refusal.into());
         }
         Ok(ServerCertVerified::assertion())

@@ -287,6 +287,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let now = server.now.mono;
     let waiting_clients = server.held.len();
     let policy = server.config.appendfsync;
+    let mut forced_at = server.ext().aof_write_forced_at;
     let aof = &mut server.persistence.aof;
     // No file is open, or the open file was abandoned after `Trust::Lost`.
     if !aof.takes_commands() {
@@ -304,20 +305,21 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
         return;
     }
     let may_postpone = postpone == Postpone::Allowed;
-    let waits_for_fsync = may_postpone && policy == AppendFsync::EverySec && is_syncing;
-    if waits_for_fsync && let Some(since) = aof.syncing_since {
-        if now.since(since) < POSTPONE_US {
-            return;
-        }
-        aof.delayed_fsync += 1;
-        log::notice(
-            "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync \
-             to complete, this may slow down the server.",
-        );
-    }
     let waits_for_retry = aof.trust != Trust::Good && now.since(aof.last_retry) < SECOND_US;
     if may_postpone && waits_for_retry {
         return;
+    }
+    let waits_for_fsync = may_postpone && policy == AppendFsync::EverySec && is_syncing;
+    if waits_for_fsync && let Some(since) = aof.syncing_since {
+        if now.since(since.max(forced_at)) < POSTPONE_US {
+            return;
+        }
+        forced_at = now;
+        aof.delayed_fsync += 1;
+        log::limited_notice(
+            "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync \
+             to complete, this may slow down the server.",
+        );
     }
     if server.debug.aof_flush_sleep_us > 0 {
         server.host.sleep_us(server.debug.aof_flush_sleep_us);
@@ -325,6 +327,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let start_us = server.host.mono_us();
     let result = writer.write();
     let write_us = server.host.mono_us().saturating_sub(start_us);
+    server.ext_mut().aof_write_forced_at = forced_at;
     record_write_latency(server, write_us);
     match result {
         Ok(()) => {
@@ -359,7 +362,7 @@ fn record_write_latency(server: &mut Server, write_us: u64) {
 /// `Trust::Lost`, which needs a rewrite.
 fn handle_write_success(aof: &mut Aof, written_offset: PropagationOffset) {
     if matches!(aof.trust, Trust::WriteFailed(_)) {
-        log::warning("AOF write error looks solved. The server can write again.");
+        log::unlimited_warning("AOF write error looks solved. The server can write again.");
         aof.trust = Trust::Good;
     }
     aof.unsynced = true;

@@ -167,7 +167,7 @@ fn handle_member_change(server: &mut Server, before: &Record, record: &Record) {
     }
     let text = format!("The in-sync set is now {} (it was {})", record.shown_members(), before.shown_members());
     if dropped > 0 {
-        log::warning(&text)
+        log::unlimited_warning(&text)
     } else {
         log::notice(&text)
     }

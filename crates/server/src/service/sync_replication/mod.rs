@@ -141,7 +141,7 @@ pub(crate) fn update_write_restrictions(server: &mut Server) {
 /// its shard's in-sync set. Does nothing if the shard has no such set.
 pub fn force(sync: Option<&mut SyncReplication>) {
     let Some(sync) = sync.filter(|sync| sync.record().is_some()) else { return };
-    log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
+    log::unlimited_warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
     sync.wants_takeover = true;
     sync.wake();
 }

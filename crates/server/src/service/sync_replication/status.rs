@@ -211,7 +211,7 @@ fn set(sync: Option<&mut SyncReplication>, status: Status) {
         let Status { state, reason } = &status;
         match reason.as_str() {
             "" => log::notice(&format!("Synchronous replication is {}", state.name())),
-            _ => log::warning(&format!("Synchronous replication is {}: {reason}", state.name())),
+            _ => log::unlimited_warning(&format!("Synchronous replication is {}: {reason}", state.name())),
         }
         sync.logged_status = status.clone();
     }
