@@ -41,7 +41,6 @@ fn restored(disk: &MemoryDisk) -> TestNode {
 fn subcommands_that_need_a_backup_are_refused_without_one() {
     check(
         "
-        !reference ends: BACKUP is Redis 8.10's
         > BACKUP
         (error) ERR wrong number of arguments for 'backup' command
         > BACKUP START x

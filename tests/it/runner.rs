@@ -372,7 +372,7 @@ fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
     let mut ours = Remote::start(Where::Sockets, env!("CARGO_BIN_EXE_russet"), config, proto);
     run(&mut ours, transcript);
     if has_replies(transcript, Where::Reference)
-        && let Some(program) = environment::reference_server("RUSSET_TEST_ORACLE")
+        && let Some(program) = environment::reference_server("RUSSET_TEST_REDIS_8_10")
     {
         let judge = || {
             let mut theirs = Remote::start(Where::Reference, &program, config, proto);
@@ -573,23 +573,7 @@ pub fn run(target: &mut dyn Target, transcript: &str) {
 
 /// Commands that a reference server may lack because of its version or vendor, and the servers that have them. On other
 /// servers, a transcript ends at the first such command.
-const NEWER: [(&str, &str); 15] = [
-    ("MSETEX", "Redis 8.4"),
-    ("DIGEST", "Redis 8.4"),
-    ("VRANGE", "Redis 8.4"),
-    ("LMOVEM", "Redis 8.10"),
-    ("BLMOVEM", "Redis 8.10"),
-    ("INCREX", "Redis 8.10"),
-    ("ARSET", "Redis 8.8"),
-    ("ARMSET", "Redis 8.8"),
-    ("ARINSERT", "Redis 8.8"),
-    ("ARRING", "Redis 8.8"),
-    ("HIMPORT", "Redis 8.10"),
-    ("HOTKEYS", "Redis 8.6"),
-    ("SDIFFCARD", "Redis 8.10"),
-    ("SUNIONCARD", "Redis 8.10"),
-    ("COMMANDLOG", "Valkey 8.1"),
-];
+const NEWER: [(&str, &str); 1] = [("COMMANDLOG", "Valkey 8.1")];
 
 fn is_too_new(request: &str, got: Option<&str>) -> bool {
     let command = request.split(' ').next().unwrap_or_default();

@@ -317,7 +317,6 @@ fn keys_are_found_as_the_commands_find_them() {
          OK
          b> AUTH u any
          OK
-         !reference ends: before Redis 8.10 the first of such words counts
          b> GEORADIUS a 1 1 1 km STORE b STORE c
          (error) NOPERM No permissions to access a key
          b> GEORADIUS a 1 1 1 km STORE b STOREDIST c

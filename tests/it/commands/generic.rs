@@ -338,7 +338,6 @@ fn sorting_takes_patterns_and_limits() {
         > RPUSH n 1.5 -inf +3 0x10 1e2
         (int) 5
         > SORT n
-        !reference differs: Redis 8.2 and Valkey take no hexadecimal numbers here, 7.0 and 8.10 do
         [-inf 1.5 +3 0x10 1e2]
         > RPUSH n nan
         (int) 6

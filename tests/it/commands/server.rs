@@ -176,6 +176,7 @@ fn debug_reports_internal_state() {
          > XADD stream 1-1 a b
          1-1
          > DEBUG OBJECT stream
+         !reference differs: Russet writes the oldest format that can hold the stream
          ...serializedlength:57 ...
          > SET number 5
          OK
@@ -213,6 +214,7 @@ fn slow_and_large_commands_are_logged_without_secrets() {
          > SLOWLOG LEN
          (int) 1
          > SLOWLOG GET
+         !reference differs: Redis 8.10 appends the number of arguments
          [[(int) 1 (int) 17... (int) ... [SLOWLOG LEN] 127.0.0.1:... \"\"] [(int) 0 (int) 17... (int) ... \
          [CONFIG SET masterauth (redacted)] 127.0.0.1:... \"\"]]
          > SLOWLOG GET -2
@@ -223,7 +225,6 @@ fn slow_and_large_commands_are_logged_without_secrets() {
          (int) 1
          > COMMANDLOG GET -1 large-reply
          []
-         !reference ends: the limits of an entry came with Redis 8.10
          > CONFIG SET slowlog-entry-max-argc 3 slowlog-entry-max-string-len 4
          OK
          > SLOWLOG RESET

@@ -36,7 +36,7 @@ fn a_refused_command_aborts_the_transaction() {
         "> MULTI
          OK
          > NOSUCH
-         (error) ERR unknown command 'NOSUCH', with args beginning with:
+         (error) ERR unknown command 'NOSUCH'...
          > SET k v
          QUEUED
          > EXEC

@@ -181,7 +181,6 @@ fn ranges_are_shown_stored_counted_and_removed() {
         > ZRANGEBYSCORE z "" 1
         [a]
         > ZRANGEBYSCORE z -1e400 " 2"
-        !reference differs: Redis 8.2 and Valkey take no space before a bound, 7.0 and 8.10 do
         [a b]
         > ZRANGEBYSCORE z 1 "1 "
         (error) ERR min or max is not a float
@@ -431,7 +430,6 @@ fn sorted_sets_are_combined() {
         > ZUNION 2 a b AGGREGATE MAX WITHSCORES
         [y 2 x 3 z 4]
         > ZUNION 2 a b WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES
-        !reference differs: COUNT came with Redis 8.10
         [y 2 z 3 x 5]
         > ZUNION 2 a b WEIGHTS inf -inf WITHSCORES
         [z -inf x 0 y inf]

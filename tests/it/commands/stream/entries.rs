@@ -449,10 +449,8 @@ fn maps_are_read_in_resp3() {
         > XPENDING s g - + 10
         [[1-1 c (int) ... (int) 1]]
         > XINFO STREAM s
-        !reference differs: Redis 8.2 says less of it
         {length: (int) 0, radix-tree-keys: (int) 0, radix-tree-nodes: (int) 1, last-generated-id: 1-1, max-deleted-entry-id: 1-1, entries-added: (int) 1, recorded-first-entry-id: 0-0, idmp-duration: (int) 100, idmp-maxsize: (int) 100, pids-tracked: (int) 0, iids-tracked: (int) 0, iids-added: (int) 0, iids-duplicates: (int) 0, groups: (int) 1, first-entry: (nil), last-entry: (nil)}
         > XINFO STREAM s FULL
-        !reference differs: Redis 8.2 says less of it
         {length: (int) 0, radix-tree-keys: (int) 0, radix-tree-nodes: (int) 1, last-generated-id: 1-1, max-deleted-entry-id: 1-1, entries-added: (int) 1, recorded-first-entry-id: 0-0, idmp-duration: (int) 100, idmp-maxsize: (int) 100, pids-tracked: (int) 0, iids-tracked: (int) 0, iids-added: (int) 0, iids-duplicates: (int) 0, entries: [], groups: [{name: g, last-delivered-id: 1-1, entries-read: (int) 1, lag: (int) 0, pel-count: (int) 1, nacked-count: (int) 0, pending: [[1-1 c (int) ... (int) 1]], consumers: [{name: c, seen-time: (int) ..., active-time: (int) ..., pel-count: (int) 1, pending: [[1-1 (int) ... (int) 1]]}]}]}
         > XINFO GROUPS s
         [{name: g, consumers: (int) 1, pending: (int) 1, last-delivered-id: 1-1, entries-read: (int) 1, lag: (int) 0}]
@@ -548,16 +546,12 @@ fn xinfo_describes_a_stream() {
         > XDEL s 2-1
         (int) 1
         > XINFO STREAM s
-        !reference differs: Redis 8.2 says less of it
         [length (int) 2 radix-tree-keys (int) 1 radix-tree-nodes (int) 1 last-generated-id 3-1 max-deleted-entry-id 2-1 entries-added (int) 3 recorded-first-entry-id 1-1 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 groups (int) 0 first-entry [1-1 [a 1]] last-entry [3-1 [a 3]]]
         > XINFO STREAM s FULL
-        !reference differs: Redis 8.2 says less of it
         [length (int) 2 radix-tree-keys (int) 1 radix-tree-nodes (int) 1 last-generated-id 3-1 max-deleted-entry-id 2-1 entries-added (int) 3 recorded-first-entry-id 1-1 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 entries [[1-1 [a 1]] [3-1 [a 3]]] groups []]
         > XINFO STREAM s FULL COUNT 1
-        !reference differs: Redis 8.2 says less of it
         [length (int) 2 radix-tree-keys (int) 1 radix-tree-nodes (int) 1 last-generated-id 3-1 max-deleted-entry-id 2-1 entries-added (int) 3 recorded-first-entry-id 1-1 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 entries [[1-1 [a 1]]] groups []]
         > XINFO STREAM s FULL COUNT 0
-        !reference differs: Redis 8.2 says less of it
         [length (int) 2 radix-tree-keys (int) 1 radix-tree-nodes (int) 1 last-generated-id 3-1 max-deleted-entry-id 2-1 entries-added (int) 3 recorded-first-entry-id 1-1 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 entries [[1-1 [a 1]] [3-1 [a 3]]] groups []]
         > XINFO STREAM s FOO
         (error) ERR unknown subcommand or wrong number of arguments for 'STREAM'. Try XINFO HELP.
@@ -580,7 +574,6 @@ fn xinfo_describes_a_stream() {
         > XTRIM s MAXLEN 0
         (int) 2
         > XINFO STREAM s
-        !reference differs: Redis 8.2 says less of it
         [length (int) 0 radix-tree-keys (int) 0 radix-tree-nodes (int) 1 last-generated-id 3-1 max-deleted-entry-id 2-1 entries-added (int) 3 recorded-first-entry-id 0-0 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 groups (int) 0 first-entry (nil) last-entry (nil)]
         > SET str x
         OK

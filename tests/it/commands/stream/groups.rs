@@ -175,7 +175,6 @@ fn entries_are_given_to_consumers() {
         > XREADGROUP GROUP g c STREAMS str >
         (error) WRONGTYPE Operation against a key holding the wrong kind of value
         > XINFO STREAM s FULL
-        !reference differs: Redis 8.2 says less of it
         [length (int) 3 radix-tree-keys (int) 1 radix-tree-nodes (int) 1 last-generated-id 4-1 max-deleted-entry-id 2-1 entries-added (int) 4 recorded-first-entry-id 1-1 idmp-duration (int) 100 idmp-maxsize (int) 100 pids-tracked (int) 0 iids-tracked (int) 0 iids-added (int) 0 iids-duplicates (int) 0 entries [[1-1 [a 1]] [3-1 [a 3]] [4-1 [a 4]]] groups [[name g last-delivered-id 4-1 entries-read (int) 4 lag (int) 0 pel-count (int) 4 nacked-count (int) 0 pending [[1-1 c (int) ... (int) 1] [2-1 d (int) ... (int) 2] [3-1 c (int) ... (int) 1] [4-1 c (int) ... (int) 1]] consumers [[name c seen-time (int) ... active-time (int) ... pel-count (int) 3 pending [[1-1 (int) ... (int) 1] [3-1 (int) ... (int) 1] [4-1 (int) ... (int) 1]]] [name d seen-time (int) ... active-time (int) ... pel-count (int) 1 pending [[2-1 (int) ... (int) 2]]] [name e seen-time (int) ... active-time (int) -1 pel-count (int) 0 pending []]]]]]
         > XGROUP DELCONSUMER s g c
         (int) 3

@@ -142,7 +142,6 @@ fn trimming_respects_consumer_group_references() {
 fn consumers_release_pending_entries() {
     check(
         r#"
-        !reference ends: what comes is newer than Redis 8.2
         > XADD s 1-1 a 1
         1-1
         > XADD s 2-1 a 2
@@ -229,7 +228,6 @@ fn consumers_release_pending_entries() {
 fn xreadgroup_claim_takes_idle_pending_entries() {
     check(
         r#"
-        !reference ends: what comes is newer than Redis 8.2
         > XADD s 1-1 a 1
         1-1
         > XADD s 2-1 a 2
@@ -276,7 +274,6 @@ fn xreadgroup_claim_takes_idle_pending_entries() {
 fn replies_are_bounded() {
     check(
         r#"
-        !reference ends: what comes is newer than Redis 8.2
         > XADD s 1-1 a 1
         1-1
         > XADD s 2-1 a 2
@@ -335,7 +332,6 @@ fn replies_are_bounded() {
 fn idempotent_xadd_ignores_duplicates() {
     check(
         r#"
-        !reference ends: what comes is newer than Redis 8.2
         > XADD s IDMP p i1 * a 1
         ...
         > XADD s IDMP p i1 * a 1
@@ -454,7 +450,6 @@ fn idempotent_xadd_ignores_duplicates() {
 fn xreadgroup_claim_blocks_until_an_entry_is_idle_long_enough() {
     check(
         r#"
-        !reference ends: what comes is newer than Redis 8.2
         > XADD s 1-1 a 1
         1-1
         > XADD s 2-1 a 2
