@@ -14,11 +14,22 @@ fn values_at_the_limits_of_every_encoding_move_to_and_from_redis_and_valkey() {
     sweep("sizes");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_replica_and_an_aof_reproduce_every_write_command() {
+    run(&["--replay", "*", "--seeds", "1", "--cases", "40"]);
+}
+
 fn sweep(kind: &str) {
-    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    run(&["--also", &valkey, "--sweep", kind]);
+}
+
+fn run(arguments: &[&str]) {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/differential"))
-        .args(["--russet", env!("CARGO_BIN_EXE_russet"), "--reference", &redis, "--also", &valkey, "--sweep", kind])
+        .args(["--russet", env!("CARGO_BIN_EXE_russet"), "--reference", &redis])
+        .args(arguments)
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .output()
         .expect("the script starts");

@@ -14,7 +14,7 @@ from pathlib import Path
 from russet_bench import BenchError, options
 from russet_bench.deployment import is_russet
 
-from . import full_cluster, incidents, proxy, standalone, timeseries, verdict
+from . import full_cluster, incidents, proxy, replay, standalone, timeseries, verdict
 from .search import Search
 from .sweep import cost, sizes, syntax
 from .target import Starter
@@ -35,6 +35,9 @@ def main() -> None:
             has_passed = incidents.check(args.russet, args.reference)
         elif args.timeseries:
             has_passed = timeseries.check(args.russet, args.reference, args.timeseries, args.seeds)
+        elif args.replay:
+            selection = replay.Selection(args.seeds, args.replay, args.cases)
+            has_passed = replay.check(args.russet, args.reference, args.released, selection)
         elif args.sweep:
             has_passed = SWEEPS[args.sweep](args.russet, [args.reference, *args.also], args.released)
         else:
@@ -59,16 +62,25 @@ def parse_arguments() -> argparse.Namespace:
         "--sweep", choices=SWEEPS, help="all options, the limits of all encodings, or all commands' times"
     )
     add("--also", type=options.program, action="append", default=[], help="a further reference for --sweep")
-    add("--released", type=options.program, help="an earlier Russet, which must accept what --sweep sends it")
+    add(
+        "--released",
+        type=options.program,
+        help="an earlier Russet, which must accept what --sweep or --replay sends it",
+    )
     add("--proxy", choices=["pinned", "0"], help="run the seeds in this database, on the proxy port of a cluster")
     add("--timeseries", type=Path, metavar="MODULE", help="run the seeds as TS.* sessions beside redistimeseries.so")
+    add(
+        "--replay", metavar="PATTERN", help="compare a master with its replica and AOF for these write commands, or '*'"
+    )
+    add("--cases", type=options.at_least(1), help="for --replay, a sample of so many cases of each command")
     add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
     add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
     add("--no-shrink", action="store_true", help="report a failing seed with all its clients")
     add("--verbose", action="store_true", help="also print the counts of seeds that pass")
     args = parser.parse_args()
-    if (args.proxy or args.timeseries) and not args.seeds:
-        parser.error(f"{'--proxy' if args.proxy else '--timeseries'} needs --seeds")
+    for name in ("proxy", "timeseries", "replay"):
+        if getattr(args, name) and not args.seeds:
+            parser.error(f"--{name} needs --seeds")
     return args
 
 

@@ -73,7 +73,12 @@ def requests(arguments: Sequence[Argument], sample: Sampler) -> Iterator[Words]:
 
 def simple_requests(arguments: Sequence[Argument], sample: Sampler) -> Iterator[Words]:
     """The shortest form, and those with one other choice."""
-    return (_words(form) for form, _ in _sequence(arguments, sample, 0, 1))
+    return declared_requests(arguments, sample, 1)
+
+
+def declared_requests(arguments: Sequence[Argument], sample: Sampler, choices_max: int) -> Iterator[Words]:
+    """The forms with up to so many choices, with their options in the declared order."""
+    return (_words(form) for form, _ in _sequence(arguments, sample, 0, choices_max))
 
 
 def _option_runs(form: Form) -> Iterator[tuple[int, int]]:
