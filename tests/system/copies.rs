@@ -69,3 +69,17 @@ fn a_query_that_takes_several_turns_keeps_no_touch_while_other_clients_run() {
     assert!(query.join().unwrap().texts().len() >= 20_000);
     assert_eq!(conn.ask(&total).show(), before);
 }
+
+#[test]
+fn a_replica_without_idempotency_gets_the_other_writes_of_a_transaction() {
+    let Some(valkey) = crate::environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    let master = Server::start(RUSSET, &["--repl-diskless-sync-delay", "0"]);
+    let replica = Server::start(&valkey, &["--replicaof", "127.0.0.1", &master.port().to_string()]);
+    let mut copy = Conn::to(&replica);
+    wait_until("the link is up", || copy.ask_inline("INFO replication").contains("master_link_status:up"));
+    let mut conn = Conn::to(&master);
+    for request in ["MULTI", "SET order 1", "XADD s IDMP p 1 * f v", "XCFGSET s IDMP-MAXSIZE 100", "EXEC", "WAIT 1 0"] {
+        conn.ask(&Vec::from_iter(request.split(' ')));
+    }
+    assert_eq!(copy.ask_inline("GET order"), "1");
+}

@@ -63,6 +63,11 @@ impl DataContext<'_> {
         self.older_replicas.check(feature, subject)
     }
 
+    /// Could a replica lack a recent command? That is assumed of Redis and Valkey, whose versions are unknown.
+    pub(crate) fn has_older_replica(&self) -> bool {
+        !self.older_replicas.known.is_empty()
+    }
+
     /// Sends this command to the append-only file and the replicas instead of the request.
     pub fn propagate_as(&mut self, argv: &[&[u8]]) {
         self.propagation.instead(self.db.index(), argv);

@@ -324,6 +324,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some((producer, name)) = &idempotency_key
         && is_new_stream
         && !is_repeated
+        && !cx.has_older_replica()
     {
         // The settings must follow the stream's creation, and precede its first record.
         let id = id.to_string();
@@ -373,10 +374,10 @@ fn find_duplicate(
 }
 
 /// A stream's copies start with their own servers' `stream-idmp-*`. They get this server's settings only once those
-/// matter, because servers without idempotency do not know XCFGSET.
+/// matter, and not if a replica may lack XCFGSET: it would discard the whole transaction.
 fn propagate_settings_before_first_record(cx: &mut DataContext<'_>, key: &[u8]) {
     let has_records = cx.db.view(key).and_then(stream::read).is_some_and(Stream::has_idempotency_records);
-    if !has_records {
+    if !has_records && !cx.has_older_replica() {
         propagate_settings(cx, key);
     }
 }
@@ -476,7 +477,9 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
         cx.db.count_changes(1);
     }
     // A copy may have other settings, even if nothing has changed here.
-    propagate_settings(cx, key);
+    if is_changed == Some(true) || !cx.has_older_replica() {
+        propagate_settings(cx, key);
+    }
     cx.reply.ok();
     Ok(Outcome::Done)
 }
