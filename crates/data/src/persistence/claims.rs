@@ -51,6 +51,9 @@ impl Claims {
         if claimant.config.appendonly {
             self.claim(Written::Aof, claimant)?;
         }
+        if claimant.config.save.0.is_empty() && !self.holds_rdb() && self.deferred.is_empty() {
+            self.lock_file(Written::Rdb, claimant).remove_if_stale(claimant.disk);
+        }
         if !claimant.config.save.0.is_empty()
             && let Err(why) = self.claim(Written::Rdb, claimant)
         {

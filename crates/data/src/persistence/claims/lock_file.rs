@@ -48,6 +48,14 @@ impl LockFile {
         disk.size(&self.path).is_ok()
     }
 
+    /// Removes the file if a killed process has left it, so that `exists` indicates another server.
+    pub(super) fn remove_if_stale(&self, disk: &dyn Disk) {
+        if self.exists(disk) {
+            // Releasing a lock removes its file.
+            drop(disk.lock(&self.path, &self.process_id.to_string()));
+        }
+    }
+
     /// Locks the file, unless this process already has. Fails if another server has.
     pub(super) fn claim(self: &Arc<Self>, disk: &dyn Disk) -> Result<Claim, String> {
         let mut state = self.state();
