@@ -232,6 +232,7 @@ fn memory_usage_is_accurate_for_uneven_values() {
         "for i = 1, 150000 do redis.call('RPUSH', 'k', i == 1000 and string.rep('x', 1e6) or 'element:' .. i) end",
         "for i = 1, 50000 do redis.call('ZADD', 'k', i, i == 10 and string.rep('x', 1e6) or i) end",
         "for i = 1, 50000 do redis.call('ZADD', 'k', i, string.rep('x', i / 500) .. i) end",
+        "for i = 1, 150000 do redis.call('ZADD', 'k', i, string.rep('x', i < 1000 and 1000 or 1) .. i) end",
         "for i = 1, 5000 do redis.call('XADD', 'k', i, 'f', 1) end \
          for i = 100, 299 do redis.call('XGROUP', 'CREATE', 'k', i, 0) end \
          for i = 250, 254 do redis.call('XREADGROUP', 'GROUP', i, 'c', 'STREAMS', 'k', '>') end",

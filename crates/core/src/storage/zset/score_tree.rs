@@ -281,23 +281,22 @@ impl ScoreTree {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 
-    /// Like `memory_bytes`, from about `samples` leaves.
+    /// Like `memory_bytes`, from the first `samples` leaves and as many others.
     pub(crate) fn sampled_bytes(&self, samples: usize) -> usize {
         let per_leaf = size_of::<Node>() + 2 * size_of::<u64>() + size_of::<Box<[u8]>>();
-        let mut sample = SizeSample::default();
+        let mut head_bytes = 0;
         let mut rank = 0;
-        let mut leaves = 0;
-        let mut step = 0;
-        while let Some((leaf, index)) = self.leaf_at(rank) {
-            sample.add(leaf.memory_bytes() + per_leaf, leaf.count() as u64);
-            leaves += 1;
-            if leaves == samples / 8 {
-                // The members' sizes may depend on their scores, so the other samples are spread over all ranks.
-                step = self.len / samples as u64;
-            }
-            rank += step.max((leaf.count() - index) as u64);
+        for _ in 0..samples {
+            let Some((leaf, index)) = self.leaf_at(rank) else { return head_bytes };
+            head_bytes += leaf.memory_bytes() + per_leaf;
+            rank += (leaf.count() - index) as u64;
         }
-        sample.total(self.len)
+        // The members' sizes may depend on their scores, so the others are sampled at regular ranks.
+        let rest = (self.len - rank) as usize;
+        let ranks = (rank..self.len).step_by(rest.div_ceil(samples).max(1));
+        let leaves = ranks.filter_map(|rank| self.leaf_at(rank));
+        let member_sizes = leaves.map(|(leaf, _)| (leaf.memory_bytes() + per_leaf).div_ceil(leaf.count().max(1)));
+        head_bytes + SizeSample::total_of(member_sizes, rest)
     }
 
     /// Panics if an invariant of the structure is violated.
