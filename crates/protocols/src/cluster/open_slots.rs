@@ -164,7 +164,7 @@ impl Cluster {
     /// keys read-only. Does nothing unless the slot is migrating.
     pub fn doubt(&mut self, slot: Slot) {
         if self.migrating.contains_key(&slot) && !self.in_doubt.has(slot) {
-            log::warning(&format!(
+            log::unlimited_warning(&format!(
                 "The migration of slot {slot} was interrupted; its remaining keys are read-only until it is completed"
             ));
             self.in_doubt.insert(slot);

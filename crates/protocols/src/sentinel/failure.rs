@@ -67,7 +67,7 @@ impl Sentinel {
                 Some(_) => "is outside its in-sync set or shutting down",
                 None => "restarted without the data that a replica still holds",
             };
-            log::warning(&format!("{text} {why}; treating it as down"));
+            log::unlimited_warning(&format!("{text} {why}; treating it as down"));
         }
         if let Some(event) = change(&mut master.sdown, is_down, now) {
             changes.push((event, master.text(&self.names)));

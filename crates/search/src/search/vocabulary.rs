@@ -229,7 +229,7 @@ pub fn load_dictionaries(catalog: &mut Catalog, fields: &mut dyn FieldReader) ->
         }
         if let Err(error) = catalog.change_words(WordChange::Add, &args.iter().map(Vec::as_slice).collect::<Vec<_>>()) {
             let name = excerpt(&args[0]);
-            log::warning(&format!("Search dictionary '{}' was not loaded: {error}", log::user_data(&name)));
+            log::unlimited_warning(&format!("Search dictionary '{}' was not loaded: {error}", log::user_data(&name)));
         }
     }
     Ok(())

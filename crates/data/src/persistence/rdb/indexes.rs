@@ -119,7 +119,7 @@ fn load(fields: &mut AuxFields, version: u64) -> Result<Catalog, &'static str> {
     let mut warnings = Vec::new();
     let definitions = load_indexes(fields, version, &mut warnings);
     for warning in &warnings {
-        log::warning(warning);
+        log::unlimited_warning(warning);
     }
     definitions
 }
