@@ -26,12 +26,16 @@ pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
 pub use crate::storage::stream::lookup::EntryLookup;
 pub use crate::storage::stream::trimmed::Trimmed;
-pub use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};
+pub use crate::storage::template::hint::{
+    TEMPLATE_HINT_FIELD, TEMPLATE_HMSET, TEMPLATE_RESTORE, TemplateHints, expect_templates,
+};
 pub use crate::storage::template::sweep::free_unused_templates;
 pub use crate::types::bit_operation::combine_bits;
 pub use crate::types::geo_circle::Circle;
 pub use crate::types::geo_polygon::Polygon;
-pub use crate::types::hash_template::{TemplateRange, entry_with_template, has_sorted_template, is_table_template};
+pub use crate::types::hash_template::{
+    TemplateRange, entry_with_template, has_sorted_template, is_table_template, restore_template,
+};
 pub use crate::types::list_compression::compress_list;
 pub use crate::types::sketch::count_min::has_sized_cells;
 pub use crate::types::string_edit::change_ranges;

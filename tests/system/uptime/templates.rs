@@ -95,6 +95,16 @@ fn imported_tables_regain_their_templates_from_an_aof_without_the_preamble() {
     import_tables(&mut conn, 100, 3);
     conn.ask_inline("BGREWRITEAOF");
     wait_until("the rewrite completes", || conn.info("aof_rewrite_in_progress") == 0);
-    growth_by(&mut conn, "DEBUG LOADAOF");
-    assert_eq!(conn.info("hash_templates"), 150);
+    let growth = growth_by(&mut conn, "DEBUG LOADAOF");
+    assert!(growth < 1.15, "{growth}");
+}
+
+#[test]
+fn the_first_imported_row_has_its_template_on_a_replica() {
+    let (master, mut conn) = start("--repl-diskless-sync-delay 0");
+    let (_replica, mut copy) = start(&format!("--replicaof 127.0.0.1 {}", master.port()));
+    wait_until("the link is up", || copy.ask_inline("INFO replication").contains("master_link_status:up"));
+    import_tables(&mut conn, 1, 0);
+    assert_eq!(conn.ask_inline("WAIT 1 0"), ":1");
+    assert_eq!(copy.info("hash_templates"), 150);
 }

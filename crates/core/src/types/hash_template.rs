@@ -195,6 +195,19 @@ pub fn entry_with_template(pairs: &Texts, create: impl FnOnce(NewValue<'_>) -> O
     Some(create(NewValue::Bytes(Encoding::Template, &value)))
 }
 
+/// Gives a packed hash the sorted template that its original has. Does nothing if its fields are in another order.
+pub fn restore_template(entry: &mut EntryMut<'_>) {
+    let Some(hash @ HashRef::Packed(_, hash::Stride::Pair)) = HashRef::of(entry.read()) else { return };
+    let names: Vec<Cow<'_, [u8]>> = hash.iter().map(|field| text_of(field.name.into())).collect();
+    if !names.is_sorted_by(|one, other| compare_names(one, other).is_lt()) {
+        return;
+    }
+    let Some(template) = HeldTemplate::share(names.iter().map(|name| &**name)) else { return };
+    let values: Vec<Cow<'_, [u8]>> = hash.iter().map(|field| text_of(field.value.into())).collect();
+    let bytes = template_value(&template, values.iter().map(|value| &**value));
+    entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::Template, &bytes));
+}
+
 /// Whether the entry is a hash that has a template instead of a hash table. Files store it as a hash table.
 pub fn is_table_template(entry: EntryRef<'_>) -> bool {
     matches!(template_kind(entry), Some(TemplateKind::Table(_)))

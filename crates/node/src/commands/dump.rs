@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use russet_core::internal::has_sized_cells;
+use russet_core::internal::{TEMPLATE_RESTORE, has_sized_cells, restore_template};
 use russet_data::internal::{is_intact_payload, is_newer_payload};
 use russet_protocols::internal::Feature;
 
@@ -242,6 +242,9 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         crate::base::log::warning(&format!("RESTORE: integrity check failed: {bad}"));
         CommandError::err("Bad data format")
     })?;
+    if cx.argv[0] == TEMPLATE_RESTORE {
+        restore_template(&mut entry.edit());
+    }
     let arrives_blessed = entry.read().is_blessed();
     if arrives_blessed {
         cx.check_replicas(Feature::BlessedKeys, "BLESS")?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::reader::ARGUMENT_MAX;
-use russet_core::internal::{LentString, has_sorted_template, subkey};
+use russet_core::internal::{LentString, TEMPLATE_HMSET, has_sorted_template, subkey};
 
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
@@ -270,9 +270,14 @@ impl CommandSink {
 
     fn write_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(hash) = HashRef::of(entry) else { return Ok(()) };
-        if has_sorted_template(entry) && hash.len() > 1 {
-            // This is how HIMPORT is propagated. HMSET would give each hash its own copy of the names.
-            self.command(&[b"RESTORE", key, b"0", &encode::dump_widely(entry), b"REPLACE"]);
+        if has_sorted_template(entry) {
+            self.begin_command(2 + 2 * hash.len());
+            self.arg(TEMPLATE_HMSET);
+            self.arg(key);
+            for field in hash.iter() {
+                self.element(field.name);
+                self.element(field.value);
+            }
             return Ok(());
         }
         let args_per_field = 2;

@@ -1,7 +1,7 @@
 //! HIMPORT: creates many hashes with the same fields. The client declares the field names once, and they are stored
 //! with its connection.
 
-use russet_core::internal::TemplateRange;
+use russet_core::internal::{TEMPLATE_RESTORE, TemplateRange};
 
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;
@@ -147,7 +147,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
         debug_assert!(HashRef::of(entry).is_some());
         // Fieldsets belong to the connection, so replicas and the AOF receive a RESTORE.
         let payload = encode::dump_widely(entry);
-        cx.server.propagation.instead(index, &[b"RESTORE", key, b"0", &payload, b"REPLACE"]);
+        cx.server.propagation.instead(index, &[TEMPLATE_RESTORE, key, b"0", &payload, b"REPLACE"]);
     }
     cx.reply.ok();
     Ok(Outcome::Done)

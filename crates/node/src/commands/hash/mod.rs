@@ -4,7 +4,7 @@ mod expire;
 mod import;
 mod read;
 
-use russet_core::internal::TemplateRange;
+use russet_core::internal::{TEMPLATE_HMSET, TemplateRange, restore_template};
 
 use crate::base::long_double::LongDouble;
 use crate::base::number;
@@ -221,6 +221,9 @@ fn hset(cx: &mut DataContext<'_>) -> CommandResult {
 fn hmset(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 2);
     set_pairs(cx, "hmset")?;
+    if cx.argv[0] == TEMPLATE_HMSET {
+        cx.db.change_hash(cx.argv[1], restore_template);
+    }
     cx.reply.ok();
     Ok(Outcome::Done)
 }
