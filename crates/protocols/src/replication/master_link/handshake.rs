@@ -84,7 +84,7 @@ impl Master {
             return Step::Send(text);
         }
         self.phase = Phase::Ping;
-        log::notice("Non blocking connect for SYNC fired the event.");
+        log::limited_notice("Non blocking connect for SYNC fired the event.");
         let mut out = Vec::new();
         write_request(&mut out, &[b"PING"]);
         Step::Send(out)
@@ -109,7 +109,12 @@ impl Master {
                         log::warning(&format!("MASTER rejected the RDB channel: {error}"));
                         return Some(Step::GiveUp);
                     }
-                    log::notice(&format!("(Non critical) Master does not understand an option of REPLCONF: {error}"));
+                    if error.contains("NOAUTH") {
+                        log::warning("The MASTER requires a password; set masterauth");
+                    }
+                    log::limited_notice(&format!(
+                        "(Non critical) Master does not understand an option of REPLCONF: {error}"
+                    ));
                 }
                 *left -= 1;
                 if *left == 0 { Some(self.identify(greeting)) } else { None }
@@ -155,7 +160,7 @@ impl Master {
             log::warning(&format!("Error reply to PING from master: '{line}'"));
             return Step::GiveUp;
         }
-        log::notice("Master replied to PING, replication can continue...");
+        log::limited_notice("Master replied to PING, replication can continue...");
         let (text, left) = handshake_requests(greeting, self.loads_directly);
         self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
         Step::Send(text)
@@ -305,7 +310,7 @@ impl Master {
             Some(offset) => (greeting.replid.as_str(), (offset + 1).to_string()),
             None => ("?", "-1".to_owned()),
         };
-        log::notice(&format!("Trying a partial resynchronization (request {replid}:{offset})."));
+        log::limited_notice(&format!("Trying a partial resynchronization (request {replid}:{offset})."));
         let failover: &[&[u8]] = if greeting.is_failover { &[b"FAILOVER"] } else { &[] };
         write_request(&mut out, &[&[b"PSYNC", replid.as_bytes(), offset.as_bytes()], failover].concat());
         Step::Send(out)
@@ -325,12 +330,16 @@ impl Master {
         }
         match words.next() {
             Some("-YIELDING") => {
-                log::notice("MASTER has restarted with less data than this replica has, and waits for its election");
+                log::limited_notice(
+                    "MASTER has restarted with less data than this replica has, and waits for its election",
+                );
                 self.has_yielded = true;
                 Some(Step::GiveUp)
             }
             Some("-TRYAGAIN") => {
-                log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                log::limited_notice(&format!(
+                    "Master is currently unable to PSYNC but should be in the future: {line}"
+                ));
                 // This shortens the delay before the next attempt.
                 self.is_nearly_ready = true;
                 Some(Step::GiveUp)
@@ -369,11 +378,13 @@ impl Master {
             }
             // The master is temporarily unable to serve a sync.
             Some("-NOMASTERLINK" | "-LOADING" | "-MASTERDOWN") => {
-                log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                log::limited_notice(&format!(
+                    "Master is currently unable to PSYNC but should be in the future: {line}"
+                ));
                 Some(Step::GiveUp)
             }
             _ => {
-                log::notice(&format!("Unexpected reply to PSYNC from master: {line}"));
+                log::limited_notice(&format!("Unexpected reply to PSYNC from master: {line}"));
                 Some(Step::GiveUp)
             }
         }
