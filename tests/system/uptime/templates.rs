@@ -108,3 +108,13 @@ fn the_first_imported_row_has_its_template_on_a_replica() {
     assert_eq!(conn.ask_inline("WAIT 1 0"), ":1");
     assert_eq!(copy.info("hash_templates"), 150);
 }
+
+#[test]
+fn the_templates_of_a_redis_master_survive_a_full_sync() {
+    let Some(redis) = crate::environment::reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let master = crate::server::Server::start(&redis, &["--repl-diskless-sync-delay", "0"]);
+    import_tables(&mut Conn::to(&master), 2, 0);
+    let (_replica, mut copy) = start(&format!("--replicaof 127.0.0.1 {}", master.port()));
+    wait_until("the replica has the keys", || copy.ask_inline("DBSIZE") == ":300");
+    assert_eq!(copy.info("hash_templates"), 150);
+}

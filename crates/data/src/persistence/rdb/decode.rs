@@ -291,7 +291,7 @@ impl Decoder {
             self.elements.push(name);
             self.elements.push(value);
         }
-        self.hash_of_pairs(reader, head)
+        self.hash_with_template(reader, head)
     }
 
     /// Builds a hash with these field names, reading its values one by one.
@@ -306,7 +306,16 @@ impl Decoder {
             self.elements.push(name);
             self.elements.push_with(|bytes| reader.string_to(bytes))?;
         }
-        self.hash_of_pairs(reader, head)
+        self.hash_with_template(reader, head)
+    }
+
+    /// Like `hash_of_pairs`, for a hash that has a template in Redis.
+    fn hash_with_template(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
+        let mut entry = self.hash_of_pairs(reader, head)?;
+        if let Some(entry) = &mut entry {
+            russet_core::internal::restore_template(&mut entry.edit());
+        }
+        Ok(entry)
     }
 
     fn array(&mut self, reader: &mut Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
