@@ -49,7 +49,7 @@ pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()
         let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
         word.and_then(Directive::find).is_none_or(|directive| directive.name() != name)
     };
-    let old = fs::read(path).at(path)?;
+    let old = russet_core::internal::with_line_feeds(&fs::read(path).at(path)?);
     let metadata = path.metadata().at(path)?;
     let kept: Vec<u8> = old.split_inclusive(|byte| *byte == b'\n').filter(is_other).flatten().copied().collect();
     if kept == old && metadata.mode() & 0o004 != 0 {

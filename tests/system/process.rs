@@ -1071,3 +1071,21 @@ fn saves_succeed_under_a_filter_that_forbids_scheduling_calls() {
         });
     }
 }
+
+#[test]
+fn files_whose_lines_end_only_in_cr_are_read_line_by_line() {
+    let folder = folder("carriage-returns");
+    let file = folder.join("russet.conf");
+    let included = folder.join("included.conf");
+    std::fs::write(&included, "# A comment\rrequirepass secret\r").unwrap();
+    std::fs::write(&file, format!("# A comment\rinclude {}\rtimeout 70\r", included.display())).unwrap();
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[file.to_str().unwrap()]);
+    let mut conn = Conn::to(&server);
+    assert!(conn.ask_inline("GET key").starts_with("-NOAUTH"));
+    for request in ["AUTH secret", "CONFIG SET timeout 80", "CONFIG REWRITE"] {
+        assert_eq!(conn.ask_inline(request), "+OK");
+    }
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert!(text.starts_with("# A comment\ninclude ") && !text.contains("timeout 70"), "{text}");
+    std::fs::remove_dir_all(&folder).unwrap();
+}

@@ -97,3 +97,8 @@ pub fn dense_hyperloglog(old: &[u8], registers: &[u8]) -> Vec<u8> {
 pub fn template_totals() -> (usize, usize) {
     crate::storage::template::totals()
 }
+
+/// A text whose lines end only in CR, with LF instead. Any other text is unchanged.
+pub fn with_line_feeds(text: &[u8]) -> Vec<u8> {
+    crate::base::text::with_line_feeds(text)
+}

@@ -1,4 +1,4 @@
-//! Byte-order marks in text files.
+//! Byte-order marks and line endings in text files.
 
 const UTF_8: &[u8] = b"\xef\xbb\xbf";
 
@@ -11,6 +11,14 @@ pub fn without_mark(content: &[u8]) -> Result<&[u8], &'static str> {
         return Err("the file is UTF-16: save it as UTF-8");
     }
     Ok(content.strip_prefix(UTF_8).unwrap_or(content))
+}
+
+/// Replaces each CR with LF if the text has no LF at all. A comment would otherwise extend to the end of the file.
+pub(crate) fn with_line_feeds(text: &[u8]) -> Vec<u8> {
+    if text.contains(&b'\n') {
+        return text.to_vec();
+    }
+    text.iter().map(|&byte| if byte == b'\r' { b'\n' } else { byte }).collect()
 }
 
 #[cfg(test)]

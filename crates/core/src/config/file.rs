@@ -6,7 +6,7 @@
 //! [`super::toml`].
 
 use crate::base::disk::reason;
-use crate::base::text::without_mark;
+use crate::base::text::{with_line_feeds, without_mark};
 
 use super::choice::not_one_of;
 use super::directive::Directive;
@@ -335,7 +335,8 @@ impl Loader<'_> {
         if let Some(directive) = Directive::find(&entry.words[0]) {
             let result = self.read_directive(directive, &entry);
             // Earlier releases skipped these directives, so a file with an invalid value must still load.
-            let was_skipped = ["search-", "ts-"].iter().any(|prefix| directive.name().starts_with(prefix));
+            let was_skipped =
+                ["search-", "ts-", "tls-groups"].iter().any(|prefix| directive.name().starts_with(prefix));
             if result.is_ok() || entry.words.len() < 2 || !was_skipped || directive.name() == "search-timeout" {
                 return result;
             }
@@ -446,10 +447,10 @@ fn reset_unsupported(config: &mut Config) -> Vec<&'static Directive> {
     in_vain
 }
 
-/// The text of a file, without any byte-order mark.
+/// The text of a file, without any byte-order mark, and with lines that end in LF.
 fn text_of(name: &str, content: &[u8]) -> Result<Vec<u8>, LoadError> {
     let text = without_mark(content).map_err(|why| LoadError::Whole(format!("Reading '{name}': {why}")))?;
-    Ok(text.to_vec())
+    Ok(with_line_feeds(text))
 }
 
 /// Converts a directive's arguments in a file to the words that its field parses.

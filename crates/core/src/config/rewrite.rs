@@ -2,7 +2,7 @@
 //! directives are replaced in place, and their surplus lines are blanked. Non-default directives that the file lacks
 //! are appended below a comment.
 
-use crate::base::text::without_mark;
+use crate::base::text::{with_line_feeds, without_mark};
 
 use super::file::is_toml;
 use super::modules::sets_directives;
@@ -49,7 +49,7 @@ pub fn rewrite_file(
     owned: &[Owned<'_>],
     extent: Extent,
 ) -> Result<Vec<u8>, String> {
-    let old = without_mark(old)?;
+    let old = &with_line_feeds(without_mark(old)?);
     match is_toml(path) {
         true => super::toml::rewrite::rewrite(old, config, owned, extent),
         false => Ok(rewrite(old, config, owned, extent)),

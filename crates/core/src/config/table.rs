@@ -141,6 +141,12 @@ directives! {
         "tls-session-cache-size" => tls_session_cache_size: i32 = 20_480, MODIFIABLE, int(0, INT_MAX);
         /// Lifetime of a cached TLS session, in seconds.
         "tls-session-cache-timeout" => tls_session_cache_timeout: i32 = 300, MODIFIABLE, int(0, INT_MAX);
+        settings {
+            /// Groups for the key exchange, separated by colons (empty enables the defaults).
+            "tls-groups" => tls_groups: Text = Text::default(), MODIFIABLE;
+            /// Admit bus links whose certificate is of X.509 version 1 or has CA:TRUE.
+            "tls-cluster-allow-legacy-certs" => tls_cluster_allow_legacy_certs: bool = false, MODIFIABLE;
+        }
     }
     section "HTTP" {
         /// TCP port for Prometheus metrics, health probes and the web console (0 disables).
@@ -231,6 +237,10 @@ directives! {
         "acllog-max-len" => acllog_max_len: i64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Channels that a new ACL user may use.
         "acl-pubsub-default" => acl_pubsub_default: AclPubsubDefault = AclPubsubDefault::ResetChannels, MODIFIABLE;
+        settings {
+            /// File for logins, denials and administrative commands, or `syslog` (empty disables).
+            "audit-log" => audit_log: Text = Text::default(), IMMUTABLE;
+        }
     }
     section "Overload" {
         /// Under overload, share time between ACL users, serve the newest reads first and discard those of closed connections.

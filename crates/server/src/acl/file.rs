@@ -37,6 +37,7 @@ pub fn load(acl: &mut Acl, name: &str, content: &[u8], new: NewChannels) -> Resu
 
 fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<(Roles, Vec<User>), String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
+    let content = russet_core::internal::with_line_feeds(content);
     let mut users = Vec::new();
     let mut seen = BTreeSet::new();
     let mut errors = String::new();
