@@ -208,6 +208,13 @@ impl Dialer {
         self.tls.is_some()
     }
 
+    /// Whether the server's certificate needs `tls-cluster-allow-legacy-certs` on the bus. None if it cannot be seen.
+    pub(super) async fn has_legacy_certificate(&self, address: &Address) -> Option<bool> {
+        let stream = tokio::time::timeout(self.timeout, self.tls.as_ref()?.connect(address)).await.ok()?.ok()?;
+        let (_, session) = stream.get_ref();
+        session.peer_certificates()?.first().map(russet_reactor::internal::is_legacy_node_certificate)
+    }
+
     /// Does the host report that no process listens at this address?
     pub(super) async fn is_refused(&self, address: &Address) -> bool {
         let opened = tokio::time::timeout(self.timeout, self.open(address)).await;

@@ -20,6 +20,14 @@ fn a_replica_and_an_aof_reproduce_every_write_command() {
     run(&["--replay", "*", "--seeds", "1", "--cases", "40"]);
 }
 
+#[cfg(all(target_os = "linux", feature = "aws-lc-rs"))]
+#[test]
+fn the_certificates_of_openssl_work_as_on_redis() {
+    // This build of Redis has TLS. The last --reference counts.
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    run(&["--reference", &redis, "--certificates", "openssl*"]);
+}
+
 fn sweep(kind: &str) {
     let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
     run(&["--also", &valkey, "--sweep", kind]);

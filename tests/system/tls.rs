@@ -2,6 +2,7 @@
 
 mod algorithms;
 mod chains;
+mod deployment;
 mod legacy;
 mod sessions;
 
@@ -163,7 +164,7 @@ impl Connection {
         Connection(BufReader::new(StreamOwned::new(session, stream)))
     }
 
-    fn try_ask(&mut self, request: &str) -> std::io::Result<String> {
+    pub(crate) fn try_ask(&mut self, request: &str) -> std::io::Result<String> {
         self.0.get_mut().write_all(format!("{request}\r\n").as_bytes())?;
         self.line()
     }

@@ -2,4 +2,4 @@
 
 pub use crate::reactor::crypto::digest;
 pub use crate::reactor::templates::enable_template_freeing;
-pub use crate::reactor::tls::public_server_client;
+pub use crate::reactor::tls::{is_legacy_node_certificate, public_server_client};

@@ -13,6 +13,8 @@ use crate::admin::{ErrorKind, Result};
 use crate::cli::output::{bar, counted};
 use crate::cli::session::Session;
 
+const LEGACY_CERTS: &str = "tls-cluster-allow-legacy-certs";
+
 /// Pairs of a type name, as TYPE reports it, and a command whose presence shows that a server can load the type.
 pub(super) const TYPES: [(&str, &str); 16] = [
     ("string", "get"),
@@ -180,6 +182,9 @@ async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings:
         if node.sync_state().is_some() {
             needs("sync-replication no until the old servers are removed");
         }
+        if !master.is_standalone() && config.text("tls-cluster") == "yes" && config.text(LEGACY_CERTS) == "no" {
+            check_bus_certificates(session, shard, node, findings).await?;
+        }
     }
     let lacks_file = |node: &&Node| !migration.arguments.no_persist && node.info.text("config_file").is_empty();
     for Node { address, .. } in shard.targets.iter().filter(lacks_file) {
@@ -189,6 +194,36 @@ async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings:
     }
     for Node { address, .. } in shard.old_servers().filter(lacks_file) {
         findings.warnings.push(format!("{address} has no configuration file, so a restart undoes its changes"));
+    }
+    Ok(())
+}
+
+/// Checks that `target`, which refuses legacy certificates on the bus, admits the other servers of its shard.
+async fn check_bus_certificates(
+    session: &Session<'_>,
+    shard: &Shard,
+    target: &Node,
+    findings: &mut Findings,
+) -> Result<()> {
+    let mut unknown = None;
+    let need = format!("{} needs {LEGACY_CERTS} yes", target.address);
+    let form = "is of X.509 version 1 or has CA:TRUE";
+    for Node { address, .. } in shard.old_servers().chain(&shard.targets) {
+        let config = session.client.fields(address, &["CONFIG", "GET", "tls-client-cert-file"]).await?;
+        // A separate client certificate is presented only to other servers.
+        let is_visible = config.text("tls-client-cert-file").is_empty();
+        let is_legacy = if is_visible { session.dialer.has_legacy_certificate(address).await } else { None };
+        match is_legacy {
+            Some(true) => {
+                findings.obstacles.push(format!("{need}, because the certificate of {address} {form}"));
+                return Ok(());
+            }
+            Some(false) => {}
+            None => unknown = unknown.or(Some(address)),
+        }
+    }
+    if let Some(address) = unknown {
+        findings.warnings.push(format!("{need} if the client certificate of {address} {form}"));
     }
     Ok(())
 }

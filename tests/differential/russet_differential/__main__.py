@@ -14,7 +14,7 @@ from pathlib import Path
 from russet_bench import BenchError, options
 from russet_bench.deployment import is_russet
 
-from . import full_cluster, incidents, proxy, replay, standalone, timeseries, verdict
+from . import certificates, full_cluster, incidents, proxy, replay, standalone, timeseries, verdict
 from .search import Search
 from .sweep import cost, sizes, syntax
 from .target import Starter
@@ -31,6 +31,8 @@ def main() -> None:
             is_russet(program)
         if args.full_cluster:
             has_passed = full_cluster.check(args.russet, args.reference, args.confirmations)
+        elif args.certificates:
+            has_passed = certificates.check(args.russet, args.reference, args.certificates)
         elif args.incidents:
             has_passed = incidents.check(args.russet, args.reference)
         elif args.timeseries:
@@ -57,6 +59,7 @@ def parse_arguments() -> argparse.Namespace:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
     mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")
+    mode.add_argument("--certificates", metavar="PATTERN", help="TLS files from real tools; 'openssl*' or '*'")
     mode.add_argument("--incidents", action="store_true", help="single incidents, such as a kill; needs Redis 8.10")
     mode.add_argument(
         "--sweep", choices=SWEEPS, help="all options, the limits of all encodings, or all commands' times"

@@ -57,7 +57,7 @@ fn redis_agrees_with_openssl_but_needs_the_root() {
 fn russet_difference(chain: &Chain, link: Link) -> Option<bool> {
     let name = chain.name.as_str();
     let is_legacy_form = name.starts_with("version 1") || name.starts_with("CA:TRUE");
-    if is_legacy_form && name.contains("in the leaf") && link != Link::ClientPort {
+    if is_legacy_form && name.contains("in the leaf") && link == Link::Bus {
         return Some(false);
     }
     let is_only_trusted =

@@ -10,12 +10,12 @@ pub(crate) use aws_lc::default_provider;
 #[cfg(feature = "aws-lc-rs")]
 pub use aws_lc_rs::{aead, digest, hmac};
 #[cfg(feature = "aws-lc-rs")]
-pub(crate) use rustls::crypto::aws_lc_rs::cipher_suite;
+pub(crate) use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, cipher_suite, kx_group};
 
 #[cfg(not(feature = "aws-lc-rs"))]
 pub use ring::{aead, digest, hmac};
 #[cfg(not(feature = "aws-lc-rs"))]
-pub(crate) use rustls::crypto::ring::{cipher_suite, default_provider};
+pub(crate) use rustls::crypto::ring::{ALL_KX_GROUPS, cipher_suite, default_provider, kx_group};
 
 /// Whether the library can sign and verify with keys on the curve P-521.
 pub(crate) const SUPPORTS_P521: bool = cfg!(feature = "aws-lc-rs");

@@ -78,6 +78,11 @@ impl ChainCertificate {
         self.subject == self.issuer
     }
 
+    /// Whether the certificate has a form that RFC 5280 does not intend for a peer, but that OpenSSL writes by default.
+    pub(super) fn is_legacy_leaf(&self) -> bool {
+        self.version != Version::V3 || self.extensions.is_ca()
+    }
+
     /// Whether this is a CA that may sign certificates. Version 1 has no field for that, and counts if it is
     /// self-issued.
     pub(super) fn is_authority(&self) -> bool {

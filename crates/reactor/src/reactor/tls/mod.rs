@@ -9,10 +9,14 @@ pub(super) mod certificate;
 mod chain_certificate;
 mod ciphers;
 mod extensions;
+#[cfg(test)]
+mod fuzz_tests;
+mod groups;
 mod name_constraints;
 mod names;
 mod own_chain;
 mod path;
+mod pem_file;
 mod private_key;
 mod refusal;
 mod restrictions;
@@ -23,20 +27,17 @@ mod trust;
 mod verifier;
 
 use std::fs;
-use std::io::Read;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use russet_core::internal::Settings;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
-use crate::base::disk::reason;
 use crate::base::log;
-use crate::base::text::without_mark;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::reactor::crypto;
 use crate::server::certificates::{Certificate, Certificates};
@@ -46,9 +47,6 @@ pub(super) use session_cache::SessionCache;
 use session_chain::ChainCheck;
 use trust::{Source, Trusted};
 use verifier::{Peer, Verifier};
-
-/// The maximum size of a certificate or key file. It is limited because no client is served while a file is read.
-pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The settings that inbound and outbound TLS configurations share, read from the files that the directives name.
 pub struct TlsSettings<'a> {
@@ -74,6 +72,8 @@ impl<'a> TlsSettings<'a> {
         let mut provider = crypto::default_provider();
         provider.cipher_suites = tls13_suites(&config.tls_ciphersuites.display())?;
         provider.cipher_suites.extend(tls12_suites(&config.tls_ciphers.display())?);
+        let settings = Settings::of(config);
+        provider.kx_groups = groups::select(&settings.tls_groups.display(), provider.kx_groups);
         let trusted = Arc::new(Trusted::read(config)?);
         Ok(TlsSettings { config, provider: Arc::new(provider), versions, trusted })
     }
@@ -113,6 +113,7 @@ impl<'a> TlsSettings<'a> {
         let server = self.server_identity()?;
         let client = self.client_identity()?;
         let certificates = self.summarize_certificates(&server, client.as_ref());
+        own_chain::warn_of_lone_intermediates(self);
         own_chain::warn_if_refused(self, &server, client.as_ref());
         let bus = self.bus_with(server.clone())?;
         // A client certificate is optional for HTTPS, because health probes have none. The console itself checks for
@@ -167,7 +168,7 @@ impl<'a> TlsSettings<'a> {
                     .to_owned(),
             );
         }
-        IdentityFiles::of_server(config).read(&self.provider)
+        self.read_identity(&IdentityFiles::of_server(config))
     }
 
     /// The certificate for connections to other servers: the client certificate if one is configured, or else the
@@ -177,12 +178,20 @@ impl<'a> TlsSettings<'a> {
         if files.certificate.is_empty() || files.key.is_empty() {
             return Ok(None);
         }
-        files.read(&self.provider).map(Some)
+        self.read_identity(&files).map(Some)
+    }
+
+    fn read_identity(&self, files: &IdentityFiles<'_>) -> Result<CertifiedKey, String> {
+        let mut identity = files.read(&self.provider)?;
+        own_chain::complete(self, &mut identity.cert);
+        Ok(identity)
     }
 
     fn verifier(&self, peer: Peer, expected_names: Vec<ServerName<'static>>) -> Verifier {
         let algorithms = self.provider.signature_verification_algorithms;
-        Verifier { trusted: self.trusted.clone(), algorithms, peer, expected_names }
+        let settings = Settings::of(self.config);
+        let admits_legacy_leaf = peer != Peer::BusNode || settings.tls_cluster_allow_legacy_certs;
+        Verifier { trusted: self.trusted.clone(), algorithms, peer, expected_names, admits_legacy_leaf }
     }
 
     /// The configuration for outgoing connections that present `identity`, if any, and verify the server as `peer`.
@@ -268,6 +277,12 @@ pub fn public_server_client(settings: &TlsSettings<'_>) -> Result<Arc<ClientConf
     settings.client_with(settings.client_identity()?, Peer::PublicServer)
 }
 
+/// Whether a node with this certificate is admitted to the bus only under `tls-cluster-allow-legacy-certs`.
+pub fn is_legacy_node_certificate(der: &CertificateDer<'_>) -> bool {
+    // A trusted self-signed certificate may have any form.
+    chain_certificate::ChainCertificate::parse(der).is_some_and(|leaf| leaf.is_legacy_leaf() && !leaf.is_self_issued())
+}
+
 /// Whether any directive enables TLS.
 pub(super) fn is_wanted(config: &Config) -> bool {
     config.tls_port != 0
@@ -344,29 +359,6 @@ pub(super) fn file_times(config: &Config) -> Vec<Option<SystemTime>> {
     files.iter().map(time).collect()
 }
 
-/// The content of a PEM file.
-fn content_of(path: &str) -> Result<Vec<u8>, String> {
-    let mut content = Vec::new();
-    let file = fs::File::open(path).map_err(|error| reason(&error))?;
-    file.take(FILE_BYTES_MAX + 1).read_to_end(&mut content).map_err(|error| reason(&error))?;
-    if content.len() as u64 > FILE_BYTES_MAX {
-        return Err("it is larger than 1 MiB".to_owned());
-    }
-    // Strip a UTF-8 byte-order mark, and reject a file in UTF-16.
-    Ok(without_mark(&content)?.to_vec())
-}
-
-/// The certificates in a PEM file.
-pub(super) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let content = content_of(path)?;
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&content).collect();
-    match read {
-        Ok(found) if found.is_empty() => Err("no certificate in it".to_owned()),
-        Ok(found) => Ok(found),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
 /// The directives that name a certificate chain and its private key.
 struct IdentityFiles<'a> {
     certificate: &'a Text,
@@ -399,12 +391,13 @@ impl<'a> IdentityFiles<'a> {
         let chain = self.read_chain()?;
         let path = self.key.display();
         let failed = |why: &str| format!("Failed to load private key: {path}: {why}");
-        let content = content_of(&path).map_err(|why| failed(&why))?;
+        let content = pem_file::content(&path).map_err(|why| failed(&why))?;
         let encoded_key = private_key::parse(&content, self.pass_phrase).map_err(|why| failed(&why))?;
-        let key = provider.key_provider.load_private_key(encoded_key).map_err(|error| failed(&error.to_string()))?;
+        let key = provider.key_provider.load_private_key(encoded_key).map_err(|_| failed(private_key::UNSUPPORTED))?;
         let certified_public_key = chain.first().and_then(|leaf| certificate::public_key(leaf));
         if let Some(public_key) = key.public_key()
             && certified_public_key.as_ref() != Some(&public_key)
+            && !certified_public_key.is_some_and(|certified| private_key::signs_for(&*key, &certified, provider))
         {
             return Err(failed("it does not match the certificate"));
         }
@@ -414,7 +407,7 @@ impl<'a> IdentityFiles<'a> {
     fn read_chain(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         let path = self.certificate.display();
         let failed = |why: String| format!("Failed to load certificate: {path}: {why}");
-        let chain = certificates(&path).map_err(failed)?;
+        let chain = pem_file::certificates(&path).map_err(failed)?;
         if let Some(why) = chain.first().and_then(|leaf| certificate::unsupported_curve(leaf)) {
             return Err(failed(why));
         }

@@ -1,14 +1,69 @@
-//! Warns if other nodes would refuse this node's own certificates. It is no error, because they may trust other CAs.
+//! Completes this node's own chains from its CA file, and warns if other nodes would refuse them. That is no error,
+//! because they may trust other CAs.
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use super::TlsSettings;
 use super::chain_certificate::ChainCertificate;
 use super::refusal::Refusal;
 use super::restrictions::Restrictions;
 use super::verifier::Peer;
+use super::{TlsSettings, pem_file};
 use crate::base::log;
+
+/// The most intermediates that are added. It also ends a cycle of CAs that have signed each other.
+const INTERMEDIATES_MAX: usize = 8;
+
+/// Appends the trusted intermediates above a lone leaf, as OpenSSL does, for peers that trust only the root.
+pub(super) fn complete(settings: &TlsSettings<'_>, chain: &mut Vec<CertificateDer<'static>>) {
+    let intermediates = missing_intermediates(settings, chain);
+    chain.extend(intermediates.iter().map(|intermediate| intermediate.der.clone()));
+}
+
+/// Warns of an intermediate that seems to be in the CA file only to complete an own chain. Redis would not trust it.
+pub(super) fn warn_of_lone_intermediates(settings: &TlsSettings<'_>) {
+    let config = settings.config;
+    let files = [("tls-cert-file", &config.tls_cert_file), ("tls-client-cert-file", &config.tls_client_cert_file)];
+    for (directive, path) in files {
+        let chain = pem_file::certificates(&path.display()).unwrap_or_default();
+        let Some(top) = missing_intermediates(settings, &chain).pop() else { continue };
+        if valid_issuer(settings, top).is_none() && settings.trusted.has_root() {
+            log::warning(&format!(
+                "The intermediate {} is among the trusted CAs without its root. Unlike Redis, Russet admits the \
+                 clients and nodes that it has issued. To prevent that, move it from the CA file to the end of \
+                 {directive}; if it is intended, add its root to the CA file",
+                top.describe()
+            ));
+        }
+    }
+}
+
+fn missing_intermediates<'a>(settings: &'a TlsSettings<'_>, chain: &[CertificateDer<'_>]) -> Vec<&'a ChainCertificate> {
+    let [leaf] = chain else { return Vec::new() };
+    let first = ChainCertificate::parse(leaf).and_then(|leaf| valid_issuer(settings, &leaf));
+    let issuers = std::iter::successors(first, |last| valid_issuer(settings, last));
+    issuers.take_while(|issuer| !issuer.is_self_issued()).take(INTERMEDIATES_MAX).collect()
+}
+
+/// A trusted CA that has signed `certificate` and is valid now. A root is preferred, and then the latest expiry.
+fn valid_issuer<'a>(settings: &'a TlsSettings<'_>, certificate: &ChainCertificate) -> Option<&'a ChainCertificate> {
+    let algorithms = settings.provider.signature_verification_algorithms.all;
+    let now = UnixTime::now().as_secs();
+    // Clients may support a signature that this server cannot check.
+    let can_verify = algorithms.iter().any(|algorithm| certificate.uses_algorithm(*algorithm));
+    let has_signed = |issuer: &ChainCertificate| {
+        if can_verify {
+            certificate.is_signed_by(issuer, algorithms)
+        } else {
+            !certificate.names_other_key_than(issuer)
+        }
+    };
+    let authorities = settings.trusted.with_subject(&certificate.issuer).filter(|trusted| trusted.is_authority);
+    authorities
+        .map(|trusted| &trusted.certificate)
+        .filter(|issuer| (issuer.not_before..=issuer.not_after).contains(&now) && has_signed(issuer))
+        .max_by_key(|issuer| (issuer.is_self_issued(), issuer.not_after))
+}
 
 /// Checks the server certificate and, if this node connects to others over TLS, its client certificate.
 pub(super) fn warn_if_refused(settings: &TlsSettings<'_>, server: &CertifiedKey, client: Option<&CertifiedKey>) {

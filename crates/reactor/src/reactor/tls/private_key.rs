@@ -9,10 +9,24 @@ use des::TdesEde3;
 use md5::{Digest, Md5};
 use pem::Pem;
 use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{
+    PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer, SubjectPublicKeyInfoDer,
+};
+use rustls::sign::SigningKey;
+use webpki::RawPublicKeyEntity;
 
 /// The error for a wrong pass phrase, which shows as invalid padding or as an invalid key.
 const WRONG_PASS: &str = "it cannot be decrypted with the pass phrase given";
+/// The error for a key that the cryptographic library rejects.
+pub(super) const UNSUPPORTED: &str = if cfg!(feature = "aws-lc-rs") {
+    "failed to parse private key; supported are P-256, P-384, P-521, Ed25519, and RSA with two primes and 2048 to 8192 \
+     bits, but not the key type RSA-PSS"
+} else {
+    "failed to parse private key; supported are P-256 and P-384 with their public key, Ed25519, and RSA with two primes \
+     and 2048 to 4096 bits, but not the key type RSA-PSS. A build with --features aws-lc-rs supports more"
+};
+const REENCRYPT: &str = "convert the key with openssl pkey -aes256";
 
 /// Returns the first private key in a file. The pass phrase is only used if the key is encrypted.
 ///
@@ -31,13 +45,18 @@ pub(crate) fn parse(content: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static
     let der = match cipher {
         Some(cipher) => decrypt(section.contents(), cipher, pass)?,
         None if is_encrypted => {
-            let sealed = EncryptedPrivateKeyInfoRef::try_from(section.contents()).map_err(|error| error.to_string())?;
+            let sealed = EncryptedPrivateKeyInfoRef::try_from(section.contents())
+                .map_err(|error| format!("unsupported key encryption ({error}); {REENCRYPT}"))?;
             let opened = sealed.decrypt(pass).map_err(|error| format!("{WRONG_PASS}: {error}"))?;
             opened.as_bytes().to_vec()
         }
         None => section.contents().to_vec(),
     };
     match section.tag() {
+        // Some programs write PKCS #8 under these labels, which OpenSSL accepts.
+        "RSA PRIVATE KEY" | "EC PRIVATE KEY" if matches!(der[..].try_into(), Ok(PrivateKeyDer::Pkcs8(_))) => {
+            Ok(PrivatePkcs8KeyDer::from(der).into())
+        }
         "RSA PRIVATE KEY" => Ok(PrivatePkcs1KeyDer::from(der).into()),
         "EC PRIVATE KEY" => Ok(PrivateSec1KeyDer::from(der).into()),
         "PRIVATE KEY" | "ENCRYPTED PRIVATE KEY" => Ok(PrivatePkcs8KeyDer::from(der).into()),
@@ -45,10 +64,24 @@ pub(crate) fn parse(content: &[u8], pass: &[u8]) -> Result<PrivateKeyDer<'static
     }
 }
 
+/// Whether `public_key` verifies a signature of `key`. Their encodings can differ, as with a compressed point.
+pub(super) fn signs_for(
+    key: &dyn SigningKey,
+    public_key: &SubjectPublicKeyInfoDer<'_>,
+    provider: &CryptoProvider,
+) -> bool {
+    const MESSAGE: &[u8] = b"test";
+    let algorithms = provider.signature_verification_algorithms;
+    let Ok(verifier) = RawPublicKeyEntity::try_from(public_key) else { return false };
+    let Some(signer) = key.choose_scheme(&algorithms.supported_schemes()) else { return false };
+    let Ok(signature) = signer.sign(MESSAGE) else { return false };
+    algorithms.all.iter().any(|algorithm| verifier.verify_signature(*algorithm, MESSAGE, &signature).is_ok())
+}
+
 /// Decrypts a key with a `DEK-Info` header. The header names the cipher and gives the initialisation vector in
 /// hexadecimal digits.
 fn decrypt(content: &[u8], cipher: &str, pass: &[u8]) -> Result<Vec<u8>, String> {
-    let unknown = || format!("unsupported key encryption: {cipher}");
+    let unknown = || format!("unsupported key encryption: {cipher}; {REENCRYPT}");
     let (name, digits) = cipher.split_once(',').ok_or_else(unknown)?;
     let iv = from_hex(digits.trim()).ok_or_else(unknown)?;
     let salt = iv.first_chunk::<8>().ok_or_else(unknown)?;

@@ -102,7 +102,10 @@ impl fmt::Display for Rule {
             Rule::Malformed => write!(f, "it is not a valid X.509 certificate"),
             Rule::UnknownIssuer(issuer) => write!(f, "no path leads from its issuer {issuer} to a trusted CA"),
             Rule::BadSignature => write!(f, "its signature is invalid, or its issuer's key is not supported"),
-            Rule::UnsupportedSignature => write!(f, "its signature algorithm is not supported"),
+            Rule::UnsupportedSignature => write!(
+                f,
+                "its signature algorithm is not supported; use SHA-256 or SHA-384, and for PSS rsa_pss_saltlen:digest"
+            ),
             Rule::UnsupportedCurve(remedy) => write!(f, "{remedy}"),
             Rule::UnusableExtension(id) => write!(f, "its extension {id} is malformed, repeated or not supported"),
             Rule::NotYetValid { .. } => write!(f, "it is not yet valid"),
@@ -119,8 +122,8 @@ impl fmt::Display for Rule {
             Rule::UnreadableSubject => write!(f, "its subject cannot be compared with the nameConstraints of its CA"),
             Rule::LegacyForm => write!(
                 f,
-                "servers and cluster nodes need a certificate of X.509 version 3 without CA:TRUE; reissue it with the \
-                 extension basicConstraints=CA:FALSE"
+                "the cluster bus needs a certificate of X.509 version 3 without CA:TRUE; reissue it with the extension \
+                 basicConstraints=CA:FALSE, or set tls-cluster-allow-legacy-certs yes on every node"
             ),
             Rule::PeerName(_) => write!(f, "it has none of the expected names (tls-expected-peer-name)"),
             Rule::TooComplex => write!(f, "the chain has too many certificates or names to verify"),

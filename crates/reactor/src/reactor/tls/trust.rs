@@ -15,9 +15,10 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 
+use super::certificate;
 use super::chain_certificate::{Algorithms, ChainCertificate};
 use super::names::DirectoryName;
-use super::{FILE_BYTES_MAX, certificate, certificates};
+use super::pem_file::{self, FILE_BYTES_MAX};
 
 /// The most bytes read from all files of `tls-ca-cert-dir` together.
 const DIRECTORY_BYTES_MAX: u64 = 8 << 20;
@@ -72,7 +73,7 @@ impl Trusted {
     }
 
     fn read_file(&mut self, path: &str) -> Result<(), String> {
-        for certificate in certificates(path)? {
+        for certificate in pem_file::certificates(path)? {
             self.add(Source::File(path), &certificate).map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -95,7 +96,8 @@ impl Trusted {
             }
             // Such directories also contain keys and certificate revocation lists, which are skipped.
             let name = file.display().to_string();
-            for certificate in certificates(&name).unwrap_or_default() {
+            let content = pem_file::content(&name).unwrap_or_default();
+            for certificate in pem_file::plain_certificates(&name, &content).unwrap_or_default() {
                 if let Err(error) = self.add(Source::File(&name), &certificate) {
                     // If it is a root, its trusted intermediates are used without its restrictions.
                     log::warning(&format!("Ignoring a malformed certificate in {name}, and its restrictions: {error}"));
@@ -151,6 +153,11 @@ impl Trusted {
     /// The certificates of the CAs.
     pub(super) fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.certificates.iter().filter(|trusted| trusted.is_authority).map(|trusted| &trusted.certificate.der)
+    }
+
+    /// Whether any self-issued certificate is trusted.
+    pub(super) fn has_root(&self) -> bool {
+        self.certificates.iter().any(|trusted| trusted.certificate.is_self_issued())
     }
 
     pub(super) fn with_subject(&self, subject: &DirectoryName) -> impl Iterator<Item = &TrustedCertificate> {

@@ -10,7 +10,6 @@ use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerMisbehaved, SignatureScheme};
 use webpki::RawPublicKeyEntity;
-use x509_cert::Version;
 
 use super::chain_certificate::ChainCertificate;
 use super::refusal::{Refusal, Rule};
@@ -25,6 +24,9 @@ pub(super) struct Verifier {
     pub(super) peer: Peer,
     /// The peer's certificate needs one of these names, unless the list is empty.
     pub(super) expected_names: Vec<ServerName<'static>>,
+    /// Whether the leaf may be of X.509 version 1 or have `CA:TRUE`. Earlier releases admitted such clients but kept them
+    /// off the bus, so the bus must opt in.
+    pub(super) admits_legacy_leaf: bool,
 }
 
 /// The other end of a connection.
@@ -75,21 +77,15 @@ impl Verifier {
         if self.trusted.is_pinned(&leaf, self.algorithms.all) {
             restrictions.check(&[&leaf])?;
         } else {
-            self.check_form(&leaf).map_err(refuse)?;
             let sent: Vec<_> = intermediates.iter().filter_map(ChainCertificate::parse).collect();
             path::verify(&self.trusted, &leaf, &sent, self.algorithms.all, restrictions)?;
+            if leaf.is_legacy_leaf() && !self.admits_legacy_leaf {
+                return Err(refuse(Rule::LegacyForm));
+            }
         }
         // A wrong name is reported last, because the names of an untrusted certificate mean nothing.
         name_match.map_err(|error| refuse(Rule::PeerName(Box::new(error))))?;
         Ok(())
-    }
-
-    /// Refuses a leaf below X.509 version 3 or with `CA:TRUE`, unless the peer is a client. These forms are supported
-    /// for existing clients, which must not gain access to the cluster bus with them.
-    fn check_form(&self, leaf: &ChainCertificate) -> Result<(), Rule> {
-        let is_legacy = leaf.version != Version::V3 || leaf.extensions.is_ca();
-        let is_client = matches!(self.peer, Peer::Client | Peer::OptionalClient);
-        if is_legacy && !is_client { Err(Rule::LegacyForm) } else { Ok(()) }
     }
 
     /// Checks that the leaf has one of `names`, if there are any. Returns that name if it is a DNS name.

@@ -1,0 +1,163 @@
+//! Clusters and configurations with the certificates that OpenSSL writes by default.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+
+use crate::cluster_tool::harness::{Lab, RUSSET, Writes};
+use crate::environment;
+use crate::upgrade::released_binary;
+use crate::wait::wait_until;
+
+const TOOL_FILES: &str = "--cacert ca.crt --cert modern.crt --key modern.key";
+const LEGACY_CERTS: &str = "tls-cluster-allow-legacy-certs";
+
+/// A lab with two lone leaves below an intermediate. ca.crt has that intermediate and its root.
+fn lab_with_certificates() -> Lab {
+    let lab = Lab::new();
+    let script = "set -e
+        new() {
+            name=$1; shift
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name \
+                -keyout $name.key -out $name.crt $*
+        }
+        new root; new other
+        new middle -CA root.crt -CAkey root.key
+        new legacy -CA middle.crt -CAkey middle.key
+        new modern -CA middle.crt -CAkey middle.key -addext basicConstraints=CA:FALSE
+        cat root.crt middle.crt >ca.crt
+        cat other.crt middle.crt >mixed.crt";
+    let output = Command::new("sh").args(["-c", script]).current_dir(&lab.dir).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    lab
+}
+
+/// Node N has its TLS port at N + 6.
+fn tls_options(node: u16, leaf: &str) -> String {
+    let files = format!("--tls-cert-file ../{leaf}.crt --tls-key-file ../{leaf}.key --tls-ca-cert-file ../ca.crt");
+    format!("--tls-port @{} --tls-cluster yes --tls-replication yes {files}", node + 6)
+}
+
+/// Restarts each node with this build and `options`, while a client writes.
+fn roll(lab: &mut Lab, options: impl Fn(u16) -> String) {
+    let writes = Writes::start(lab, "key");
+    for node in (0..6).rev() {
+        lab.stop(node, Signal::TERM);
+        lab.start(node, RUSSET, &options(node));
+        lab.ok(&format!("ping @{node} --wait 60"));
+        wait_until("all nodes are linked", || (0..6).all(|node| is_linked(lab, node)));
+    }
+    writes.verify();
+}
+
+fn is_linked(lab: &Lab, node: u16) -> bool {
+    let nodes: String = lab.call(node, "CLUSTER NODES");
+    let replication: String = lab.call(node, "INFO replication");
+    let has_partner = replication.contains("master_link_status:up") || replication.contains("state=online");
+    has_partner && !nodes.contains("disconnected") && !nodes.contains(",fail")
+}
+
+#[test]
+fn a_rolling_upgrade_keeps_a_cluster_with_tls_connected() {
+    let mut lab = lab_with_certificates();
+    // Russet 0.5.0 ignores this directive, and lacks this group.
+    let options = |node| tls_options(node, "modern") + " --tls-groups X25519MLKEM768";
+    let released = released_binary();
+    for node in 0..6 {
+        lab.start(node, released.as_deref().unwrap_or(RUSSET), &tls_options(node, "modern"));
+    }
+    lab.ok(&format!("cluster create @6 @7 @8 @9 @10 @11 --replicas 1 --yes --wait 60 {TOOL_FILES}"));
+    roll(&mut lab, options);
+}
+
+#[test]
+fn a_rolling_upgrade_keeps_a_cluster_with_a_bus_secret_connected() {
+    const OPTIONS: &str = "--cluster-bus-secret 0123456789abcdef --cluster-bus-require-auth yes";
+    let mut lab = Lab::new();
+    let released = released_binary();
+    for node in 0..6 {
+        lab.start(node, released.as_deref().unwrap_or(RUSSET), OPTIONS);
+    }
+    lab.ok("cluster create @0 @1 @2 @3 @4 @5 --replicas 1 --yes --wait 60");
+    roll(&mut lab, |_| OPTIONS.to_owned());
+}
+
+#[test]
+fn legacy_certificates_are_renewed_node_by_node() {
+    let mut lab = lab_with_certificates();
+    for node in 0..6 {
+        lab.start(node, RUSSET, &format!("{} --{LEGACY_CERTS} yes", tls_options(node, "legacy")));
+    }
+    lab.ok(&format!("cluster create @6 @7 @8 @9 @10 @11 --replicas 1 --yes --wait 60 {TOOL_FILES}"));
+    for node in 0..6 {
+        lab.call::<()>(node, "CONFIG SET tls-cert-file ../modern.crt tls-key-file ../modern.key");
+        let peer: String = lab.call((node + 1) % 6, "CLUSTER MYID");
+        lab.call::<()>(node, &format!("DEBUG CLUSTERLINK KILL ALL {peer}"));
+        wait_until("all nodes are linked", || (0..6).all(|node| is_linked(&lab, node)));
+    }
+    roll(&mut lab, |node| tls_options(node, "modern"));
+}
+
+#[test]
+fn the_plan_of_a_migration_names_the_directive_for_legacy_certificates() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = lab_with_certificates();
+    lab.start(0, &redis, &(tls_options(0, "legacy") + " --cluster-announce-ip 127.0.0.1"));
+    lab.start(1, RUSSET, &tls_options(1, "modern"));
+    for node in 0..2 {
+        lab.ok(&format!("ping @{node} --live --wait 60"));
+    }
+    lab.call::<()>(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    wait_until("the source serves", || lab.call::<String>(0, "CLUSTER INFO").contains("cluster_state:ok"));
+    let plan = format!("migrate @6 @7 --dry-run --no-persist {TOOL_FILES}");
+    lab.fails(&plan, &format!("needs {LEGACY_CERTS} yes, because"));
+    lab.call::<()>(1, &format!("CONFIG SET {LEGACY_CERTS} yes"));
+    lab.ok(&plan);
+}
+
+#[test]
+fn check_config_warns_only_of_certificates_that_need_attention() {
+    let lab = lab_with_certificates();
+    for (leaf, ca, directive, warning) in [
+        ("modern", "ca", "", ""),
+        ("modern", "middle", "", ""),
+        ("modern", "mixed", "", "move it from the CA file to the end of tls-cert-file"),
+        ("legacy", "ca", "tls-replication yes", ""),
+        ("legacy", "ca", "tls-cluster yes", LEGACY_CERTS),
+        ("legacy", "ca", &format!("tls-cluster yes\n{LEGACY_CERTS} yes"), ""),
+        ("modern", "ca", "tls-groups X25519:P-256", ""),
+        ("modern", "ca", "tls-groups X25519:X448", "unsupported group 'X448'"),
+        ("modern", "ca", "tls-groups X25519MLKEM768", "keeping X25519"),
+        ("modern", "ca", "tls-groups X25519 P-256", "no effect"),
+    ] {
+        let files = format!("tls-cert-file {leaf}.crt\ntls-key-file {leaf}.key\ntls-ca-cert-file {ca}.crt");
+        fs::write(lab.dir.join("russet.conf"), format!("tls-port 1\n{files}\n{directive}\n")).unwrap();
+        let warnings = lab.json("check-config russet.conf")["warnings"].to_string();
+        assert!(warnings.contains(warning) && (warnings == "[]") == warning.is_empty(), "{directive}: {warnings}");
+    }
+}
+
+/// The client is the OpenSSL that comes with Valkey, because Debian's lacks ML-KEM.
+#[test]
+fn tls_groups_selects_the_key_exchange() {
+    let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    let mut lab = lab_with_certificates();
+    lab.start(0, RUSSET, &(tls_options(0, "modern") + " --tls-auth-clients no"));
+    lab.ok("ping @0 --live --wait 60");
+    let has_ml_kem = cfg!(feature = "aws-lc-rs");
+    for (groups, offered, connects) in [
+        ("DEFAULT", "X25519MLKEM768", has_ml_kem),
+        ("P-384", "X25519MLKEM768:X25519", false),
+        ("P-384", "X25519:P-384", true),
+        ("X25519MLKEM768", "X25519MLKEM768", has_ml_kem),
+        ("X25519MLKEM768", "X25519", true),
+        ("X25519MLKEM768", "P-256", false),
+    ] {
+        lab.call::<()>(0, &format!("CONFIG SET tls-groups {groups}"));
+        let line = format!("s_client -connect 127.0.0.1:@6 -CAfile root.crt -verify_return_error -groups {offered}");
+        let mut client = Command::new(std::path::Path::new(&valkey).with_file_name("openssl"));
+        let output = client.args(lab.words(&line)).current_dir(&lab.dir).stdin(Stdio::null()).output().unwrap();
+        assert_eq!(output.status.success(), connects, "{groups} and {offered}: {output:?}");
+    }
+}
