@@ -120,3 +120,16 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
           description: Renew the file and reload it.
+      - alert: RussetAuditLogGap
+        expr: increase(russet_audit_log_dropped_events_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} has dropped events"
+          description: Check its disk or syslog, and look for a flood of logins or denials.
+      - alert: RussetAuditLogStalled
+        expr: russet_audit_log_pending_bytes > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: Check its disk or syslog. Events are dropped once the queue is full.

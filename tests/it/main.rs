@@ -3,6 +3,7 @@
 mod aof;
 mod aof_faults;
 mod aof_rewrite;
+mod audit;
 mod backpressure;
 mod backup;
 mod bounds;
@@ -22,6 +23,7 @@ mod idle_timeout;
 #[path = "../support/info.rs"]
 mod info;
 mod invariants;
+mod key_names;
 mod keyspace;
 mod large_replies;
 mod large_values;

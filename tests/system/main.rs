@@ -1,5 +1,6 @@
 //! Tests of real processes: servers, clusters, sentinels, the command line, packages and the manual's examples.
 
+mod audit_log;
 mod cluster;
 mod cluster_tool;
 mod copies;

@@ -103,3 +103,15 @@ pub fn abort_obsolete_snapshot(cx: &mut crate::server::context::ServerContext<'_
     let event = snapshot_queue::abort_obsolete(&mut PersistenceContext::of(cx.server));
     commit::route(cx.server, event);
 }
+
+/// The reply to INFO for this client.
+pub fn info_text(server: &mut Server, client: crate::server::ClientId, wanted: &[&[u8]]) -> String {
+    crate::server::metrics::info::text_for(server, Some(client), wanted)
+}
+
+pub mod audit {
+    pub use crate::server::audit::commands::is_audited;
+    pub use crate::server::audit::queue::{AuditLog, BATCH_BYTES_MAX};
+    pub use crate::server::audit::record::Record;
+    pub use crate::server::audit::{note_handshake, note_login};
+}

@@ -108,6 +108,8 @@ fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers:
     throttle.charge(caller.addr.ip(), Instant::now())?;
     let Some(user) = state.authenticate(&credentials[..colon], &credentials[colon + 1..]) else {
         log::limited_notice(&format!("Wrong user name or password for /metrics from {}", caller.addr));
+        let has_succeeded = false;
+        state.note_login("metrics", &credentials[..colon], caller, has_succeeded);
         return Err(unauthorized());
     };
     throttle.refund(caller.addr.ip());

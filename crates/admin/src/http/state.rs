@@ -1,16 +1,21 @@
 //! The immutable copy of the server's state that the event loop publishes for the HTTP thread.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rustls::{ClientConfig, ServerConfig};
 use serde::Serialize;
 
+use russet_server::internal::audit::{AuditLog, Record};
+use russet_server::prelude::*;
+
+use super::access::Caller;
 use super::access::Policy;
 use super::prometheus::Snapshot;
 use super::timeline::Timeline;
 use crate::acl::{Catalog, Request, User};
 use crate::admin::address::Address;
+use crate::base::time::UnixMillis;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
 use crate::server::Server;
@@ -35,6 +40,7 @@ pub(super) struct State {
     pub(super) tls: Tls,
     /// The ACL users, sorted by name.
     users: Arc<[User]>,
+    audit_log: Option<Arc<AuditLog>>,
     pub(super) commands: Arc<Catalog>,
     /// The cluster's members. This node comes first, and is the only member outside cluster mode.
     pub(super) members: Vec<Member>,
@@ -90,6 +96,7 @@ impl State {
             policy: Policy::of(server),
             tls,
             users,
+            audit_log: server.ext().audit_log.clone(),
             commands: previous.map_or_else(|| Arc::new(server.acl.catalog.clone()), |old| old.commands.clone()),
             timeline: Timeline::advance(previous.map(|state| &state.timeline), server, &members[0].address),
             members,
@@ -105,6 +112,14 @@ impl State {
     pub(super) fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&User> {
         let index = self.users.binary_search_by(|user| user.name.as_slice().cmp(name)).ok()?;
         Some(&self.users[index]).filter(|user| user.admits(password))
+    }
+
+    /// Records a login in the audit log, without the event loop. A name that no user has may be a password.
+    pub(super) fn note_login(&self, method: &'static str, name: &[u8], caller: Caller, has_succeeded: bool) {
+        let Some(log) = &self.audit_log else { return };
+        let user = self.users.iter().any(|user| user.name == name).then_some(name);
+        let now = UnixMillis(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64);
+        log.push(now, &Record::login(method, user, &caller.addr.to_string(), has_succeeded));
     }
 
     pub(super) fn permits(&self, user: &User, permission: Permission) -> bool {

@@ -1,5 +1,6 @@
 //! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/design/proxy.md has the protocol.
 
+use russet_server::internal::audit;
 use russet_server::internal::proxy;
 
 use super::cluster::scan;
@@ -96,6 +97,8 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     client.proto = if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 };
     client.name = b"proxy-link".to_vec();
     permission::log_in(cx.server, cx.client, user);
+    let has_succeeded = true;
+    audit::note_login(cx.server, cx.client, "proxy-link", user, has_succeeded);
     if has("MESSAGES")
         && let Some(index) = cx.server.clients.index_of(cx.client)
         && let Some(ext) = cx.server.clients.ext_mut(index)

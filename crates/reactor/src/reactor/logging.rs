@@ -50,7 +50,7 @@ pub(super) fn set_replica(is_replica: bool) {
 }
 
 /// Syslog's number for a facility.
-fn facility(named: SyslogFacility) -> i32 {
+pub(super) fn facility(named: SyslogFacility) -> i32 {
     match named {
         SyslogFacility::User => libc::LOG_USER,
         SyslogFacility::Local0 => libc::LOG_LOCAL0,

@@ -3,6 +3,7 @@
 //! below).
 
 mod affinity;
+mod audit_log;
 mod bus_auth;
 mod cgroup;
 mod crash;

@@ -142,6 +142,8 @@ fn start(
     // `dir` is stored as an absolute path, because backup scripts read it with CONFIG GET.
     let here = std::env::current_dir().map_err(|error| reason(&error))?;
     config.dir = Text(here.into_os_string().into_vec());
+    // A daemon could not report the failure in its exit code.
+    let audit_destination = super::audit_log::open(&config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
     let supervisor = Supervisor::find(config.supervised);
     if config.daemonize && !supervisor.is_present() {
         sys::daemonize().map_err(|error| format!("Can't daemonize: {}", reason(&error)))?;
@@ -252,6 +254,9 @@ fn start(
         warn_of_open_bus(&node);
         warn_of_missing_masterauth(&node);
         ping_responder.clone().start().map_err(|error| reason(&error))?;
+    }
+    if let Some(destination) = audit_destination {
+        super::audit_log::start(&mut node.server, destination).map_err(|error| reason(&error))?;
     }
     let main_loop = MainLoop::new(poll, node, clock, changes, ping_responder, signals, shutting_down);
     let mut main_loop = main_loop.map_err(|error| reason(&error))?;

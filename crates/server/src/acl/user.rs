@@ -103,6 +103,15 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_every_key(reading))
     }
 
+    /// Whether the user may read this key. If its name `is_truncated`, that must hold for every continuation.
+    pub(crate) fn may_see_key(&self, db: i64, key: &[u8], is_truncated: bool) -> bool {
+        let reading = KeyAccess { reads: true, writes: false };
+        let mut selectors = self.all_selectors().filter(|selector| selector.allows_db(db));
+        selectors.any(|selector| {
+            if is_truncated { selector.allows_prefix(key, reading) } else { selector.allows_key(key, reading) }
+        })
+    }
+
     /// Whether any of the user's selectors allows this channel.
     pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))

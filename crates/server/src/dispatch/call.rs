@@ -1,10 +1,12 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
+use crate::acl::Context;
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::prelude::*;
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
+use crate::server::audit;
 use crate::server::client::blocking::Block;
 use crate::server::client::wake::{end_wait, offload, prepare, wait, write_timeout};
 use crate::server::client::{messages, tracking};
@@ -33,6 +35,16 @@ pub(super) enum Mode {
     Unblocked,
     /// A script calls the command. The script reads the reply, and the command must not block.
     Script,
+}
+
+impl Mode {
+    fn context(self) -> Context {
+        match self {
+            Mode::Client | Mode::Unblocked => Context::Toplevel,
+            Mode::Transaction => Context::Multi,
+            Mode::Script => Context::Lua,
+        }
+    }
 }
 
 /// The result of a call.
@@ -74,7 +86,9 @@ pub(super) fn call(
     bigs: &[BigArg],
     mode: Mode,
 ) -> Called {
-    let command = server.commands.entry(id).command;
+    let entry = server.commands.entry(id);
+    let command = entry.command;
+    let audited = if entry.is_audited { audit::begin_call(server, index, id, argv, mode.context()) } else { None };
     let unhidden = match server.keyspace.policy.on_due == OnDue::Hide && server.replication.master.is_none() {
         true => instead_of_hiding(server, index, id, argv),
         false => None,
@@ -152,6 +166,9 @@ pub(super) fn call(
     if unhidden.is_some() {
         server.keyspace.features().is_import = false;
         server.update_write_restrictions();
+    }
+    if let Some(audited) = audited {
+        audited.finish(server, argv, &result);
     }
     let mut failed = result.is_err();
     let mut wrote = false;
@@ -481,6 +498,9 @@ fn apply_outcome(
     argv: &[&[u8]],
     us: u64,
 ) -> Called {
+    if let Err(error) = &result {
+        audit::note_error(server, index, error);
+    }
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {

@@ -7,7 +7,7 @@ use crate::scripting::Sha;
 use crate::server::context::BigArg;
 use crate::server::proxy::{self, Call, Route, Submission, Until, View};
 use crate::server::table::CommandEntry;
-use crate::server::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server, audit};
 use crate::spec::Flags;
 
 /// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
@@ -145,6 +145,8 @@ fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
 
 #[inline(never)]
 pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
+    let has_audit_log = server.ext().audit_log.is_some();
+    let records = if has_audit_log { audit::forwarded_records(server, index, id, argv) } else { Vec::new() };
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };
     let pinned = server.keyspace.pinned_slot(client.db);
@@ -160,6 +162,9 @@ pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, ar
             client.flags = client.flags.without(ClientFlags::REPLY_SKIP);
             if client.flags.has(ClientFlags::MULTI) {
                 transaction::discard(server, index);
+            }
+            for record in records {
+                audit::submit(server, &record);
             }
         }
     }

@@ -35,6 +35,8 @@ pub struct ServerExt {
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
     pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
     pub stats: ExtStats,
+    /// Set by the program if `audit-log` is configured.
+    pub audit_log: Option<std::sync::Arc<super::audit::queue::AuditLog>>,
     /// The directives that options set, and will set again at the next start, separated by commas.
     pub command_line_directives: String,
     /// Likewise, the directives that included files override.

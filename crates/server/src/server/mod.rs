@@ -5,6 +5,7 @@
 mod absent;
 pub(crate) mod access_feed;
 pub mod apply;
+pub(crate) mod audit;
 mod buffer_memory;
 pub(crate) mod capacity;
 pub mod certificates;

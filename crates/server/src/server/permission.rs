@@ -11,7 +11,7 @@ use super::client::describe::describe;
 use super::client::messages::write_error;
 use super::overload::Overload;
 use super::table::{CommandId, CommandTable};
-use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats};
+use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats, audit};
 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
@@ -145,6 +145,7 @@ pub fn note_denied(
         client.last_command = Some(id);
     }
     let user = client.user.clone();
+    audit::note_denial(server, index, id, reason, context);
     note(server, index, Refusal { reason, context, object, user });
 }
 
@@ -218,10 +219,9 @@ pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
-        match (
-            check_connection_limit(&server.clients, &server.overload, &mut server.stats, id, user),
-            server.clients.index_of(id),
-        ) {
+        let admission = check_connection_limit(&server.clients, &server.overload, &mut server.stats, id, user);
+        audit::note_login(server, id, "certificate", user, admission.is_ok());
+        match (admission, server.clients.index_of(id)) {
             (Err(error), Some(index)) => {
                 write_error(server, index, &error.to_string());
                 server.close_client(id, true);
@@ -231,6 +231,8 @@ pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>
         return;
     }
     let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
+    let has_succeeded = false;
+    audit::note_login(server, id, "certificate", &user, has_succeeded);
     note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
 }
 

@@ -55,6 +55,7 @@ pub struct CommandEntry {
     pub key_place: KeyPlace,
     /// Where the proxy port sends the command.
     pub(crate) route: Route,
+    pub(crate) is_audited: bool,
     /// The container of a subcommand.
     pub parent: Option<CommandId>,
     /// Its subcommands by name.
@@ -152,6 +153,7 @@ impl CommandTable {
         let id = CommandId(self.entries.len() as u16);
         self.entries.push(CommandEntry {
             route: Route::of(&full_name, &command.info),
+            is_audited: super::audit::commands::is_audited(&full_name),
             full_name,
             command,
             key_place: KeyPlace::of(&command.info),

@@ -103,7 +103,14 @@ struct Login {
     password: String,
 }
 
-async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: Login) -> Result<Response> {
+async fn log_in(shared: &Arc<Shared>, caller: Caller, login: Login) -> Result<Response> {
+    let user = login.user.clone();
+    let result = open_session(shared, caller, login).await;
+    shared.state().note_login("console", user.as_bytes(), caller, result.is_ok());
+    result
+}
+
+async fn open_session(shared: &Arc<Shared>, caller: Caller, Login { user, password }: Login) -> Result<Response> {
     let denied = || Refusal::new(StatusCode::UNAUTHORIZED, "Wrong user name or password, or the user is disabled");
     lock(&shared.login_throttle).charge(caller.addr.ip(), Instant::now())?;
     let mut dialer = Dialer { shared: shared.clone(), caller, user, password };

@@ -103,6 +103,10 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Counter "redis_acl_access_denied_cmd_total" = "acl_access_denied_cmd", "Denied commands.";
     Counter "redis_acl_access_denied_key_total" = "acl_access_denied_key", "Denied key accesses.";
     Counter "redis_acl_access_denied_channel_total" = "acl_access_denied_channel", "Denied channel accesses.";
+    Counter "russet_audit_log_events_total" = "audit_log_events", "Events of the audit log, including dropped ones.";
+    Counter "russet_audit_log_dropped_events_total" = "audit_log_dropped_events", "Events that the audit log lacks.";
+    Gauge "russet_audit_log_pending_bytes" = "audit_log_pending_bytes", "Unwritten bytes of the audit log.";
+    Gauge "russet_audit_log_last_write_status" = "audit_log_last_write_status", "0 if the last audit log write failed.";
     // Memory
     Gauge "redis_memory_used_bytes" = "used_memory", "Allocated memory.";
     Gauge "redis_memory_used_rss_bytes" = "used_memory_rss", "Resident memory.";

@@ -4,6 +4,7 @@ mod client;
 mod filter;
 mod tracking;
 
+use russet_server::internal::audit;
 use russet_server::internal::disk_stall;
 
 use crate::acl::{Context, DEFAULT_USER};
@@ -62,7 +63,9 @@ fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
             (DEFAULT_USER, password)
         }
         [_, INTERNAL_CONNECTION, secret] => {
-            export_redis::admit_node(&mut MigrationContext::of(cx.server), cx.client, secret)?;
+            let result = export_redis::admit_node(&mut MigrationContext::of(cx.server), cx.client, secret);
+            audit::note_login(cx.server, cx.client, "internal-secret", INTERNAL_CONNECTION, result.is_ok());
+            result?;
             cx.reply.ok();
             return Ok(Outcome::Done);
         }
@@ -76,6 +79,12 @@ fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Authenticates the client as this user. A `nopass` user accepts any password.
 fn authenticate(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
+    let result = try_log_in(cx, user, password);
+    audit::note_login(cx.server, cx.client, "password", user, result.is_ok());
+    result
+}
+
+fn try_log_in(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
     if !cx.server.acl.user(user).is_some_and(|user| user.admits(password)) {
         let context = if cx.deny_blocking { Context::Multi } else { Context::Toplevel };
         permission::note_failed_login(cx.server, cx.client, cx.argv[0], user, context);

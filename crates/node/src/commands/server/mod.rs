@@ -15,7 +15,6 @@ use russet_server::internal::proxy;
 
 use crate::dispatch::gates;
 use crate::resp::CommandError;
-use crate::server::metrics::info as text;
 use crate::server::{
     ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
 };
@@ -62,7 +61,7 @@ const INFO_COMMAND: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
-    let mut text = text::text(cx.server, &cx.argv[1..]);
+    let mut text = russet_server::internal::info_text(cx.server, cx.client, &cx.argv[1..]);
     if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
         text = proxy::info(cx.server, &text);
     }

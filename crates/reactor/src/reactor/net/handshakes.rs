@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use russet_core::internal::Table;
+use russet_server::internal::audit;
 
 use super::MainLoop;
 use super::connection::{Connection, Peer};
@@ -117,11 +118,19 @@ impl MainLoop {
         let field = self.node.server.config.tls_auth_clients_user;
         if let Some(names) = peer.certificate.as_ref().and_then(|certificate| tls::user_names(field, certificate)) {
             permission::log_in_by_certificate(&mut self.node.server, id, &names);
+        } else if peer.certificate.is_some() {
+            let has_succeeded = true;
+            audit::note_handshake(&self.node.server, id, has_succeeded);
         }
         Ok(())
     }
 
     pub(super) fn abort_handshake(&mut self, index: ClientIndex, id: ClientId, why: &str) {
+        // Other failures, such as a health check that only connects, are no attempt to log in.
+        if why.starts_with("invalid peer certificate") || why.starts_with("peer sent no certificates") {
+            let has_succeeded = false;
+            audit::note_handshake(&self.node.server, id, has_succeeded);
+        }
         if let Some(client) = self.node.server.clients.at(index) {
             let addr = &client.addr;
             let laddr = &client.laddr;

@@ -514,6 +514,7 @@ impl MainLoop {
                 connection.send_close_notify();
             }
         }
+        super::audit_log::finish(&self.node.server);
         log::warning("Russet is now ready to exit, bye bye...");
         self.exit_code = Some(0);
     }

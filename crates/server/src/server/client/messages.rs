@@ -37,7 +37,11 @@ pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
         if client.flags.has(ClientFlags::REPLICA) {
             let id = client.id;
             let line = line.replace(char::is_control, " ");
-            crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
+            crate::base::log::warning(&format!(
+                "Disconnecting replica id={}, whose request has failed: {}",
+                id.0,
+                crate::base::log::user_data(&line)
+            ));
             return server.close_client(id, false);
         }
         let muted = ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP);

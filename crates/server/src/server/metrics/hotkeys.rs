@@ -325,7 +325,14 @@ pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
 }
 
 /// Writes the `hotkeys` section of INFO.
-pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: &mut String) {
+/// `may_see` decides whether a key's name is shown, from its database, that name, and whether it may be truncated.
+pub(crate) fn write(
+    metrics: &mut Metrics,
+    config: &Config,
+    now: MonoTime,
+    may_see: impl Fn(DbIndex, &[u8], bool) -> bool,
+    out: &mut String,
+) {
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;
     hotkeys.rotate_periods(now);
@@ -345,15 +352,21 @@ pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: 
         for (index, key) in all.top(measure, SHOWN).into_iter().enumerate() {
             let [requests, bytes] = key.weights;
             let percent = key.weights[measure] as f64 * 100.0 / all.totals[measure].max(1) as f64;
+            let is_visible = may_see(key.db, &key.key, key.key.len() >= KEY_BYTES_MAX);
             let _ = write!(
                 out,
                 "hotkey_by_{name}_{}:db={},requests={requests},bytes={bytes},percent={percent:.2},key={}\r\n",
                 index + 1,
                 key.db.0,
-                quoted(&key.key),
+                attribute_value(if is_visible { &key.key } else { b"(redacted)" }),
             );
         }
     }
+}
+
+/// Quotes a name, and escapes the separators of INFO, because its parsers know no quotes.
+fn attribute_value(name: &[u8]) -> String {
+    quoted(name).replace(',', "\\x2c").replace('=', "\\x3d").replace('#', "\\x23")
 }
 
 #[cfg(test)]

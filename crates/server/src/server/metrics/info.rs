@@ -86,6 +86,11 @@ const OF_SENTINELS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"
 
 /// The text of the wanted sections; without any, the default sections.
 pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
+    text_for(server, None, wanted)
+}
+
+/// Like `text`. If there is a `reader`, it sees only the names of the keys that its user may read.
+pub(crate) fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]]) -> String {
     let asks = |word: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
     let default = wanted.is_empty() || asks("default");
     let all = asks("all") || asks("everything");
@@ -123,7 +128,13 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
                 server.with_size_histograms(russet_data::internal::SizeHistograms::request);
                 text.push_str(&server.ext().size_histograms.1.text());
             }
-            Writer::Hotkeys => hotkeys::write(&mut server.metrics, &server.config, server.now.mono, &mut text),
+            Writer::Hotkeys => {
+                let user = reader.and_then(|id| server.acl.user(&server.clients.get(id)?.user));
+                let may_see = |db: DbIndex, key: &[u8], is_truncated| {
+                    reader.is_none() || user.is_some_and(|user| user.may_see_key(db.0.into(), key, is_truncated))
+                };
+                hotkeys::write(&mut server.metrics, &server.config, server.now.mono, may_see, &mut text);
+            }
         }
     }
     text
@@ -577,6 +588,7 @@ fn write_threads(server: &Server, out: &mut String) {
 }
 
 fn write_stats(server: &Server, out: &mut String) {
+    let audit = server.ext().audit_log.as_ref().map(|log| log.status()).unwrap_or_default();
     let leases = &server.keyspace.leases;
     let stats = &server.stats;
     let ext = &server.ext().stats;
@@ -688,6 +700,11 @@ fn write_stats(server: &Server, out: &mut String) {
         "acl_access_denied_channel": stats.acl_access_denied.channel;
         "acl_access_denied_tls_cert": stats.acl_access_denied.tls_cert;
         "acl_access_denied_db": stats.acl_access_denied.database;
+        "audit_log_enabled": u8::from(server.ext().audit_log.is_some());
+        "audit_log_events": audit.events;
+        "audit_log_dropped_events": audit.dropped_events;
+        "audit_log_pending_bytes": audit.pending_bytes;
+        "audit_log_last_write_status": if audit.has_failed { "err" } else { "ok" };
     }
 }
 

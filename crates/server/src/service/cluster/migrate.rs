@@ -349,7 +349,12 @@ fn fail_transfers(server: &mut Server, number: u64, error: &str) {
     server.actions.push(Action::CloseLink { link: link(number), flush: false });
     // It is not a failure if the target closes an idle connection.
     if !way.transfers.is_empty() {
-        log::warning(&format!("MIGRATE to {}:{} has failed: {error}", way.target.host, way.target.port));
+        log::warning(&format!(
+            "MIGRATE to {}:{} has failed: {}",
+            way.target.host,
+            way.target.port,
+            log::user_data(&error)
+        ));
     }
     if let Some(transfer) = way.transfers.front() {
         for sent in &way.sent {

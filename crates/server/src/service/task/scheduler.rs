@@ -222,7 +222,10 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     let mark = client.out.mark();
     match result {
         Ok(mut out) => client.out.append(&mut out),
-        Err(error) => write_error(server, index, &error.to_string()),
+        Err(error) => {
+            crate::server::audit::note_error(server, index, &error);
+            write_error(server, index, &error.to_string());
+        }
     }
     if server.keyspace.unsynced.is_active() {
         server.keyspace.unsynced.see_all();

@@ -1,0 +1,131 @@
+//! One line of the audit log. docs/audit-log.md describes its fields.
+
+use serde::Serialize;
+
+use crate::base::time::UnixMillis;
+
+const TEXT_BYTES_MAX: usize = 128;
+const ARGUMENTS_MAX: usize = 32;
+
+#[derive(Default, Serialize)]
+pub struct Record {
+    pub(super) event: &'static str,
+    pub(super) user: Option<String>,
+    pub(super) address: Option<String>,
+    pub(super) result: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) method: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) command: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) arguments: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) omitted_arguments: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) context: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    time: String,
+    sequence: u64,
+    #[serde(flatten)]
+    record: &'a Record,
+}
+
+impl Record {
+    /// An event of the process itself.
+    pub fn of_process(event: &'static str) -> Record {
+        Record { event, result: "success", ..Record::default() }
+    }
+
+    /// `user` must be None unless that user exists.
+    pub fn login(method: &'static str, user: Option<&[u8]>, address: &str, has_succeeded: bool) -> Record {
+        Record {
+            event: "login",
+            user: user.map(text),
+            address: Some(address.to_owned()),
+            result: if has_succeeded { "success" } else { "failure" },
+            method: Some(method),
+            ..Record::default()
+        }
+    }
+
+    /// Whether the record may use the reserved part of the queue. Any client can cause the others.
+    pub(super) fn is_administrative(&self) -> bool {
+        !matches!(self.event, "login" | "denial")
+    }
+
+    pub(super) fn set_arguments(&mut self, arguments: impl ExactSizeIterator<Item = String>) {
+        self.omitted_arguments = (arguments.len() > ARGUMENTS_MAX).then(|| arguments.len() - ARGUMENTS_MAX);
+        self.arguments = Some(arguments.take(ARGUMENTS_MAX).collect());
+    }
+
+    /// The line with its line feed. It is printable ASCII, because some readers also split lines at U+0085 or U+2028.
+    pub(super) fn emit(&self, now: UnixMillis, sequence: u64) -> String {
+        let json = serde_json::to_string(&Line { time: timestamp(now), sequence, record: self }).unwrap_or_default();
+        let mut line = String::with_capacity(json.len() + 1);
+        for unit in json.encode_utf16() {
+            match u8::try_from(unit) {
+                Ok(byte @ b' '..=b'~') => line.push(char::from(byte)),
+                _ => line.push_str(&format!("\\u{unit:04x}")),
+            }
+        }
+        line.push('\n');
+        line
+    }
+}
+
+/// A user's text, with a bounded length.
+pub(super) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).into_owned()
+}
+
+/// The time in UTC, in the format of RFC 3339.
+fn timestamp(now: UnixMillis) -> String {
+    const DAY_MS: i64 = 86_400_000;
+    let leap_days = |year: i64| i64::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0));
+    let mut day = now.0.max(0) / DAY_MS + 1;
+    let mut year = 1970;
+    while day > 365 + leap_days(year) {
+        day -= 365 + leap_days(year);
+        year += 1;
+    }
+    let mut month = 1;
+    for days in [31, 28 + leap_days(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
+        if day <= days {
+            break;
+        }
+        day -= days;
+        month += 1;
+    }
+    let ms = now.0.max(0) % DAY_MS;
+    let time = format!("{:02}:{:02}:{:02}.{:03}", ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60, ms % 1000);
+    format!("{year}-{month:02}-{day:02}T{time}Z")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_observe_leap_years() {
+        for (ms, expected) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (1_709_251_199_999, "2024-02-29T23:59:59.999Z"),
+            (1_735_646_706_007, "2024-12-31T12:05:06.007Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+        ] {
+            assert_eq!(timestamp(UnixMillis(ms)), expected);
+        }
+    }
+
+    #[test]
+    fn the_longest_line_fits_into_a_batch() {
+        let mut record = Record::login("password", Some(&[1; 1000]), "address", true);
+        record.set_arguments((0..1000).map(|_| text(&[0xff; 1000])));
+        assert!(record.emit(UnixMillis(0), u64::MAX).len() < super::super::queue::BATCH_BYTES_MAX);
+    }
+}
