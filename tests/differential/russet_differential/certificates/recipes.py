@@ -48,7 +48,7 @@ local_ca() { CAROOT=. mkcert -client "$@" -cert-file node.crt -key-file node.key
 nss() {
   certutil -N -d . --empty-password
   printf 'y\n\ny\n' | certutil -S -d . -z node.key -x -n root -s CN=root -t C,, -2 "$@"
-  certutil -S -d . -z node.key -c root -n node -s CN=node -t ,, "$@"
+  certutil -S -d . -z node.key -c root -m 2 -n node -s CN=node -t ,, "$@"
   for name in root node; do certutil -L -d . -a -n $name >$name.crt; done
   pk12util -o node.p12 -d . -n node -W secret
   unpack
