@@ -310,6 +310,9 @@ impl Loader<'_> {
     fn read_lines(&mut self, text: &[u8], depth: usize) -> Result<(), LoadError> {
         for (place, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let line = line.trim_ascii();
+            if line.starts_with(b"#") && line.contains(&b'\r') {
+                self.loaded.skipped.push(format!("everything after the CR in the comment on line {}", place + 1));
+            }
             if line.is_empty() || line[0] == b'#' {
                 continue;
             }
