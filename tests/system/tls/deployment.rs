@@ -130,6 +130,7 @@ fn check_config_warns_only_of_certificates_that_need_attention() {
         ("modern", "ca", "tls-groups X25519:X448", "unsupported group 'X448'"),
         ("modern", "ca", "tls-groups X25519MLKEM768", "keeping X25519"),
         ("modern", "ca", "tls-groups X25519 P-256", "no effect"),
+        ("modern", "ca", "# comment\rrequirepass secret", "after the CR"),
     ] {
         let files = format!("tls-cert-file {leaf}.crt\ntls-key-file {leaf}.key\ntls-ca-cert-file {ca}.crt");
         fs::write(lab.dir.join("russet.conf"), format!("tls-port 1\n{files}\n{directive}\n")).unwrap();
@@ -160,4 +161,15 @@ fn tls_groups_selects_the_key_exchange() {
         let output = client.args(lab.words(&line)).current_dir(&lab.dir).stdin(Stdio::null()).output().unwrap();
         assert_eq!(output.status.success(), connects, "{groups} and {offered}: {output:?}");
     }
+}
+
+#[test]
+fn tls_groups_does_not_break_replication_from_an_ecdsa_master_under_tls_1_2() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = lab_with_certificates();
+    lab.start(0, &redis, &(tls_options(0, "modern") + " --cluster-enabled no --tls-protocols TLSv1.2"));
+    let options = " --cluster-enabled no --tls-groups X25519 --replicaof 127.0.0.1 @6";
+    lab.start(1, RUSSET, &(tls_options(1, "modern") + options));
+    lab.ok("ping @1 --live --wait 60");
+    wait_until("the link is up", || lab.call::<String>(1, "INFO replication").contains("master_link_status:up"));
 }

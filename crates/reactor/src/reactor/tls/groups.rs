@@ -1,7 +1,8 @@
 //! `tls-groups`: the groups for the key exchange, in the syntax of OpenSSL.
 
-use rustls::NamedGroup;
 use rustls::crypto::SupportedKxGroup;
+use rustls::sign::SigningKey;
+use rustls::{NamedGroup, SignatureScheme};
 
 use crate::base::log;
 use crate::reactor::crypto::{ALL_KX_GROUPS, kx_group};
@@ -40,6 +41,20 @@ pub(super) fn select(list: &str, defaults: Vec<Group>) -> Vec<Group> {
         selected.push(kx_group::X25519);
     }
     selected
+}
+
+/// Adds the curve of this node's key as the last choice. Under TLS 1.2, OpenSSL presents an ECDSA certificate only to a
+/// client that lists its curve, and the other nodes usually have the same kind of key.
+pub(super) fn add_curve_of(key: &dyn SigningKey, groups: &mut Vec<Group>) {
+    let curves = [
+        (SignatureScheme::ECDSA_NISTP256_SHA256, kx_group::SECP256R1),
+        (SignatureScheme::ECDSA_NISTP384_SHA384, kx_group::SECP384R1),
+    ];
+    for (scheme, curve) in curves {
+        if key.choose_scheme(&[scheme]).is_some() && groups.iter().all(|group| group.name() != curve.name()) {
+            groups.push(curve);
+        }
+    }
 }
 
 fn find(name: &str) -> Option<Group> {

@@ -198,8 +198,14 @@ impl<'a> TlsSettings<'a> {
     fn client_with(&self, identity: Option<CertifiedKey>, peer: Peer) -> Result<Arc<ClientConfig>, String> {
         let names = expected_names(&self.config.tls_expected_peer_name.display())?;
         let verifier = self.verifier(peer, names);
+        let mut provider = CryptoProvider::clone(&self.provider);
+        if let Some(identity) = &identity
+            && self.versions.contains(&&rustls::version::TLS12)
+        {
+            groups::add_curve_of(&*identity.key, &mut provider.kx_groups);
+        }
         // rustls requires `dangerous` for any custom verifier. `Verifier` still checks the whole chain.
-        let builder = ClientConfig::builder_with_provider(self.provider.clone())
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?
             .dangerous()
