@@ -56,3 +56,10 @@ fn no_report_names_a_key_for_a_user_without_key_permissions() {
         assert!(!reply.starts_with("(error)") && !reply.contains("TOKEN"), "{request}: {reply}");
     }
 }
+
+#[test]
+fn the_error_of_a_script_adds_no_separator_to_info() {
+    let mut node = TestNode::new(&[]);
+    node.ask("EVAL \"return redis.error_reply('user:1#a is missing')\" 0");
+    assert!(node.ask("INFO errorstats").contains("errorstat_user_1_a:count=1"));
+}

@@ -801,7 +801,12 @@ fn write_commandstats(server: &Server, out: &mut String) {
 }
 
 fn write_errorstats(server: &Server, out: &mut String) {
+    // A script can choose a code that contains the separators of INFO.
+    let mut counts = std::collections::BTreeMap::new();
     for (code, count) in &server.stats.errors {
+        *counts.entry(code.replace([':', '#'], "_")).or_insert(0) += count;
+    }
+    for (code, count) in counts {
         let _ = write!(out, "errorstat_{code}:count={count}\r\n");
     }
 }
