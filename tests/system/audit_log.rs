@@ -85,7 +85,7 @@ fn no_secret_key_name_or_value_is_recorded() {
     let others = format!(
         "AUTH SECRET; AUTH SECRET SECRET; HELLO 2 AUTH SECRET default; ACL SETUSER >SECRET; ACL DELUSER >SECRET SECRET; \
          ACL SETUSER app on >SECRET1 <SECRET1 >SECRET #{hash} !{hash} ~SECRET &SECRET +get|SECRET (%R~SECRET +get); \
-         ACL SETUSER app SECRET; ACL SETUSER SECRET wrong; ACL SETROLE role ~SECRET; SET SECRET SECRET; \
+         ACL SETUSER app SECRET; ACL SETUSER app>SECRET; ACL SETUSER SECRET wrong; ACL SETROLE role ~SECRET; SET SECRET SECRET; \
          DEBUG OBJECT SECRET; DEBUG SECRET; CACHE.PURGE SECRET; MIGRATE 127.0.0.1 {} SECRET 0 1 AUTH2 SECRET SECRET; \
          FUNCTION LOAD SECRET; FLUSHALL SECRET; REPLICAOF SECRET SECRET; CLIENT KILL USER SECRET; AUTH app SECRET; \
          GET other-SECRET; PUBLISH SECRET SECRET; SHUTDOWN SECRET",
@@ -196,6 +196,13 @@ fn a_flood_during_a_hung_write_drops_no_administrative_event_and_evicts_no_key()
     for _ in 0..100 {
         conn.pipeline(&vec![vec![b"AUTH".to_vec(), b"nobody".to_vec(), b"wrong".to_vec()]; 200]);
     }
+    ask(&mut conn, "ACL SETUSER app on nopass +@all -@dangerous");
+    ask(&mut conn, "AUTH app password");
+    for _ in 0..8000 {
+        ask(&mut conn, "CACHE.PURGE prefix");
+        ask(&mut conn, "FUNCTION DELETE missing");
+    }
+    ask(&mut conn, "RESET");
     ask(&mut conn, "SWAPDB 1 2");
     assert_eq!(conn.info("evicted_keys"), 0);
     let dropped = conn.info("audit_log_dropped_events");
@@ -211,4 +218,15 @@ fn a_path_that_cannot_be_opened_stops_the_start() {
     fs::write(lab.dir.join("russet.conf"), format!("port {}\naudit-log missing/audit\n", lab.port(0))).unwrap();
     lab.fails("russet.conf", "Can't open audit-log missing/audit");
     lab.fails("check-config russet.conf", "audit-log: ");
+}
+
+#[test]
+fn a_command_that_checks_its_keys_itself_records_a_denial() {
+    let (server, mut conn) = start(&["--user", "app", "on", "nopass", "+@all", "~own:*"]);
+    ask(&mut conn, "FT.CREATE index PREFIX 1 other: SCHEMA name TEXT");
+    ask(&mut conn, "AUTH app password");
+    for request in ["sort own:1 BY other:*", "ft.search index *", "ft.dropindex index DD", "cache.purge other:"] {
+        ask(&mut conn, request);
+        expect(server.dir(), json!({"event": "denial", "command": request.split(' ').next()}));
+    }
 }

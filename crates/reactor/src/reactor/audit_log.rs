@@ -45,8 +45,24 @@ pub(super) struct LineFile {
     ends_within_line: bool,
 }
 
+/// Refuses a path that the server uses for something else.
+pub(super) fn check(config: &Config) -> Result<(), String> {
+    let name = Settings::of(config).audit_log;
+    if name.is_empty() || *name == *b"syslog" || name.starts_with(b"/dev/") {
+        return Ok(());
+    }
+    let resolve = |file: &[u8]| Path::new(OsStr::from_bytes(&config.dir)).join(OsStr::from_bytes(file));
+    let path = resolve(&name);
+    let others = [&config.logfile, &config.dbfilename, &config.aclfile, &config.cluster_config_file, &config.pidfile];
+    if path.is_dir() || others.iter().any(|other| resolve(other) == path) {
+        return Err(format!("audit-log needs a file of its own, which {} is not", name.display()));
+    }
+    Ok(())
+}
+
 /// Opens the configured destination, if there is one.
 pub(super) fn open(config: &Config) -> Result<Option<Destination>, String> {
+    check(config)?;
     let settings = Settings::of(config);
     let name = settings.audit_log;
     let opened = match &name[..] {
@@ -111,7 +127,13 @@ impl Destination {
     fn write(&mut self, lines: &mut &[u8]) -> io::Result<()> {
         match self {
             Destination::File { path, file } => {
-                file.follow_rotation(path)?;
+                if let Err(error) = file.follow_rotation(path) {
+                    // Lines in a deleted file would be lost.
+                    if file.file.metadata()?.nlink() == 0 {
+                        return Err(error);
+                    }
+                    log::warning(&format!("Cannot reopen the audit log: {}. Using the renamed file", reason(&error)));
+                }
                 file.append(lines)
             }
             Destination::Syslog { socket, header } => {

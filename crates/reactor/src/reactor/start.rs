@@ -284,6 +284,7 @@ pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     let config = &loaded.config;
     check_modules(&loaded.load_modules, &loaded.module_settings, &loaded.skipped)?;
     tls::configure(config).map_err(|()| StartError::Logged)?;
+    super::audit_log::check(config).map_err(|why| StartError::logged(&why))?;
     if config.unixsocket.is_empty() && (config.bind.0.is_empty() || (config.port, config.tls_port) == (0, 0)) {
         return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
     }

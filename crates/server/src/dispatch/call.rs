@@ -167,7 +167,7 @@ pub(super) fn call(
         server.keyspace.features().is_import = false;
         server.update_write_restrictions();
     }
-    if let Some(audited) = audited {
+    if let Some(mut audited) = audited {
         audited.finish(server, argv, &result);
     }
     let mut failed = result.is_err();
@@ -190,7 +190,12 @@ pub(super) fn call(
     let us = server.clock_us - start_us;
     let mut called = match result {
         Ok(Outcome::Done) => Called::Done,
-        other => apply_outcome(server, index, other, deny_blocking, argv, us),
+        other => {
+            if let Err(error) = &other {
+                audit::note_error(server, index, error, mode.context());
+            }
+            apply_outcome(server, index, other, deny_blocking, argv, us)
+        }
     };
     if !matches!(called, Called::Again) {
         advance_reply_skip(&mut server.clients, index);
@@ -498,9 +503,6 @@ fn apply_outcome(
     argv: &[&[u8]],
     us: u64,
 ) -> Called {
-    if let Err(error) = &result {
-        audit::note_error(server, index, error);
-    }
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {

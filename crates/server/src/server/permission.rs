@@ -230,6 +230,8 @@ pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>
         }
         return;
     }
+    let is_verified = true;
+    audit::note_handshake(server, id, is_verified);
     let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
     let has_succeeded = false;
     audit::note_login(server, id, "certificate", &user, has_succeeded);

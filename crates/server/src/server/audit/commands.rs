@@ -10,6 +10,8 @@ use crate::server::table::CommandEntry;
 use crate::server::{CommandId, Server};
 
 const REDACTED: &str = "(redacted)";
+/// A longer ACL selector is redacted as a whole, which bounds the length of a line.
+const SELECTOR_BYTES_MAX: usize = 1024;
 
 /// The harmless arguments of a command, which follow its name and subcommand.
 #[derive(Clone, Copy)]
@@ -124,7 +126,7 @@ pub(super) fn add_validated_arguments(server: &Server, id: CommandId, argv: &[&[
             &|index, word| shown_if(index == 0 || is_among(word, SENTINEL_OPTIONS), word)
         }
         Some(Harmless::Rules) => {
-            &|index, word| if index == 0 { shown_if(!has_sigil(word), word) } else { rule(server, word) }
+            &|index, word| if index == 0 { shown_if(is_plain_name(word), word) } else { rule(server, word) }
         }
         Some(Harmless::Action(_) | Harmless::ExistingUsers) | None => return,
     };
@@ -143,9 +145,13 @@ fn has_plain_value(directive: &[u8]) -> bool {
     Directive::find(directive).is_some_and(|directive| !matches!(directive.shape, Shape::Text(_) | Shape::Words(_)))
 }
 
-/// ACL SETUSER without a name creates a user that is named after its first rule, which may be a password.
 fn is_user(server: &Server, name: &[u8]) -> bool {
-    server.acl.user(name).is_some() && !has_sigil(name)
+    server.acl.user(name).is_some() && is_plain_name(name)
+}
+
+/// If ACL SETUSER lacks the name or the space after it, it creates a user whose name contains a rule.
+fn is_plain_name(name: &[u8]) -> bool {
+    !name.chunks(1).any(has_sigil)
 }
 
 /// Whether a word begins like a rule with a password, a hash, or a pattern of keys or channels.
@@ -160,6 +166,10 @@ fn rule(server: &Server, word: &[u8]) -> String {
         [b'+' | b'-', b'@', name @ ..] => shown_if(is_among(name, "all") || category(name).is_some(), word),
         // An unknown name, such as `get|name`, contains a first argument.
         [b'+' | b'-', name @ ..] => shown_if(server.acl.catalog.find(name).is_some(), word),
+        [b'(', rules @ .., b')'] if word.len() <= SELECTOR_BYTES_MAX && !rules.contains(&b'(') => {
+            let rules: Vec<String> = rules.split(|&byte| byte == b' ').map(|word| rule(server, word)).collect();
+            format!("({})", rules.join(" "))
+        }
         [sigil, ..] if has_sigil(word) => format!("{}{REDACTED}", char::from(*sigil)),
         _ => shown_if(word.starts_with(b"role=") || word.starts_with(b"db="), word),
     }

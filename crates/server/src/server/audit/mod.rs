@@ -7,10 +7,11 @@ pub(crate) mod commands;
 pub(crate) mod queue;
 pub(crate) mod record;
 
-use self::record::Record;
+use self::record::{Priority, Record};
 use super::{ClientFlags, ClientId, ClientIndex, CommandId, CommandResult, Outcome, Server, WaitReason};
 use crate::acl::{Context, Reason};
 use crate::resp::CommandError;
+use crate::spec::Categories;
 
 /// An audited command whose handler is about to run. It may delete its own user.
 pub(crate) struct Call {
@@ -39,8 +40,10 @@ pub(crate) fn begin_call(
 
 impl Call {
     #[cold]
-    pub(crate) fn finish(mut self: Box<Call>, server: &Server, argv: &[&[u8]], result: &CommandResult) {
+    pub(crate) fn finish(&mut self, server: &Server, argv: &[&[u8]], result: &CommandResult) {
         self.record.result = match result {
+            // `note_error` records it.
+            Err(error) if is_denial(error) => return,
             Err(_) => "failure",
             // The request runs again.
             Ok(Outcome::Prepare(_)) => return,
@@ -97,14 +100,20 @@ pub(crate) fn note_denial(server: &Server, index: ClientIndex, id: CommandId, re
 
 /// Records a denial by a command that checks its keys itself, such as a query of an index.
 #[cold]
-pub(crate) fn note_error(server: &Server, index: ClientIndex, error: &CommandError) {
-    if server.ext().audit_log.is_some()
-        && error.to_string().starts_with("NOPERM")
-        && let Some(id) = server.clients.get_at(index).and_then(|client| client.last_command)
-        && !server.commands.entry(id).is_audited
-    {
-        note_denial(server, index, id, Reason::Key, Context::Toplevel);
+pub(crate) fn note_error(server: &Server, index: ClientIndex, error: &CommandError, context: Context) {
+    if server.ext().audit_log.is_none() || !is_denial(error) {
+        return;
     }
+    let Some(id) = server.clients.get_at(index).and_then(|client| client.last_command) else { return };
+    // CACHE.PURGE reports its denial to ACL LOG, which has already recorded it here.
+    if server.commands.entry(id).full_name != "cache.purge" {
+        note_denial(server, index, id, Reason::Key, context);
+    }
+}
+
+fn is_denial(error: &CommandError) -> bool {
+    let text = error.to_string();
+    text.starts_with("NOPERM") || text.contains("option of SORT denied due to insufficient ACL")
 }
 
 pub(crate) fn submit(server: &Server, record: &Record) {
@@ -128,6 +137,8 @@ fn command_record(
     // The proxy's node records the client. This record has the result, and keeps a link from hiding any command.
     let is_from_proxy = server.clients.get_at(index)?.flags.has(ClientFlags::PROXY_LINK);
     record.event = if is_from_proxy { "proxied-command" } else { "command" };
+    let is_dangerous = server.commands.entry(id).info().all_categories().has(Categories::DANGEROUS);
+    record.priority = if is_dangerous { Priority::Administrator } else { Priority::Application };
     commands::add_known_names(server, id, argv, &mut record);
     Some(record)
 }
@@ -136,7 +147,9 @@ fn command_record(
 fn client_record(server: &Server, index: ClientIndex, id: CommandId, context: Context) -> Option<Record> {
     server.ext().audit_log.as_ref()?;
     let client = server.clients.get_at(index)?;
+    let proxied_for = server.clients.ext(index).map(|ext| &ext.application.0).filter(|address| !address.is_empty());
     Some(Record {
+        proxied_for: proxied_for.map(|address| record::text(address.as_bytes())),
         user: Some(record::text(&client.user)),
         address: Some(client.addr.clone()),
         command: Some(server.commands.entry(id).full_name.clone()),

@@ -4,14 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use super::record::Record;
+use super::record::{Priority, Record};
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::time::UnixMillis;
 use crate::prelude::*;
 
 const QUEUE_BYTES_MAX: usize = 1 << 20;
-/// Logins and denials are dropped above this size. The rest is reserved for administrative events.
-const SHARED_BYTES_MAX: usize = QUEUE_BYTES_MAX / 2;
 /// The most bytes that the writer takes at once.
 pub const BATCH_BYTES_MAX: usize = 64 << 10;
 
@@ -54,7 +52,11 @@ impl AuditLog {
         let mut queue = self.lock();
         queue.events += 1;
         let line = record.emit(now, queue.events);
-        let bytes_max = if record.is_administrative() { QUEUE_BYTES_MAX } else { SHARED_BYTES_MAX };
+        let bytes_max = match record.priority {
+            Priority::Anyone => QUEUE_BYTES_MAX / 2,
+            Priority::Application => QUEUE_BYTES_MAX / 4 * 3,
+            Priority::Administrator => QUEUE_BYTES_MAX,
+        };
         if queue.lines.len() + line.len() > bytes_max {
             queue.dropped_events += 1;
             return;

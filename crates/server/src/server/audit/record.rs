@@ -5,10 +5,22 @@ use serde::Serialize;
 use crate::base::time::UnixMillis;
 
 const TEXT_BYTES_MAX: usize = 128;
-const ARGUMENTS_MAX: usize = 32;
+/// Further arguments are only counted. Each also costs the bytes of its quotes and its comma.
+const ARGUMENT_BYTES_MAX: usize = 4096;
+
+/// Who can cause an event. A flood of events must not displace those of a more trusted client.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Priority {
+    #[default]
+    Anyone,
+    Application,
+    Administrator,
+}
 
 #[derive(Default, Serialize)]
 pub struct Record {
+    #[serde(skip)]
+    pub(super) priority: Priority,
     pub(super) event: &'static str,
     pub(super) user: Option<String>,
     pub(super) address: Option<String>,
@@ -25,6 +37,8 @@ pub struct Record {
     pub(super) reason: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) context: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) proxied_for: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -38,7 +52,7 @@ struct Line<'a> {
 impl Record {
     /// An event of the process itself.
     pub fn of_process(event: &'static str) -> Record {
-        Record { event, result: "success", ..Record::default() }
+        Record { priority: Priority::Administrator, event, result: "success", ..Record::default() }
     }
 
     /// `user` must be None unless that user exists.
@@ -53,14 +67,17 @@ impl Record {
         }
     }
 
-    /// Whether the record may use the reserved part of the queue. Any client can cause the others.
-    pub(super) fn is_administrative(&self) -> bool {
-        !matches!(self.event, "login" | "denial")
-    }
-
-    pub(super) fn set_arguments(&mut self, arguments: impl ExactSizeIterator<Item = String>) {
-        self.omitted_arguments = (arguments.len() > ARGUMENTS_MAX).then(|| arguments.len() - ARGUMENTS_MAX);
-        self.arguments = Some(arguments.take(ARGUMENTS_MAX).collect());
+    pub(super) fn set_arguments(&mut self, mut arguments: impl ExactSizeIterator<Item = String>) {
+        let mut kept = Vec::new();
+        let mut bytes = 0;
+        while bytes < ARGUMENT_BYTES_MAX
+            && let Some(argument) = arguments.next()
+        {
+            bytes += argument.len() + 3;
+            kept.push(argument);
+        }
+        self.arguments = Some(kept);
+        self.omitted_arguments = (arguments.len() > 0).then_some(arguments.len());
     }
 
     /// The line with its line feed. It is printable ASCII, because some readers also split lines at U+0085 or U+2028.
@@ -125,7 +142,7 @@ mod tests {
     #[test]
     fn the_longest_line_fits_into_a_batch() {
         let mut record = Record::login("password", Some(&[1; 1000]), "address", true);
-        record.set_arguments((0..1000).map(|_| text(&[0xff; 1000])));
+        record.set_arguments((0..1000).map(|_| text(&[1; 1000])));
         assert!(record.emit(UnixMillis(0), u64::MAX).len() < super::super::queue::BATCH_BYTES_MAX);
     }
 }

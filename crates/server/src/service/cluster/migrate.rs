@@ -353,7 +353,7 @@ fn fail_transfers(server: &mut Server, number: u64, error: &str) {
             "MIGRATE to {}:{} has failed: {}",
             way.target.host,
             way.target.port,
-            log::user_data(&error)
+            log::user_data(error)
         ));
     }
     if let Some(transfer) = way.transfers.front() {

@@ -223,7 +223,7 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     match result {
         Ok(mut out) => client.out.append(&mut out),
         Err(error) => {
-            crate::server::audit::note_error(server, index, &error);
+            crate::server::audit::note_error(server, index, &error, crate::acl::Context::Toplevel);
             write_error(server, index, &error.to_string());
         }
     }
