@@ -576,13 +576,13 @@ fn hashes_of_one_template_are_loaded_from_commands_and_files() {
     let mut node = TestNode::new(&[("appendonly", "yes"), debug]);
     import_users(&mut node);
     let commands = node.commands_of("appendonlydir/appendonly.aof.1.incr.aof");
-    assert!(commands[1].starts_with("RESTORE u:0 0 "), "{}", commands[1]);
+    assert!(commands[1].starts_with("rESTORE u:0 0 "), "{}", commands[1]);
     let digest = node.ask("DEBUG DIGEST");
     for way in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
         assert_eq!(node.ask(way), "OK");
         assert_eq!(node.ask("DEBUG DIGEST"), digest, "{way}");
         let of_template = (0..200).filter(|n| node.ask(&format!("OBJECT ENCODING u:{n}")) == "template-listpack");
-        assert!(of_template.count() > 100, "{way}: few hashes share their names");
+        assert!(of_template.count() == 200, "{way}: not all hashes share their names");
     }
 }
 
