@@ -93,6 +93,8 @@ RECIPES = {
     "openssl: two intermediates in the CA file": "below one root; below two one; cat one.crt root.crt two.crt >ca.crt",
     "openssl: renewed intermediate": "below one root; mv one.crt new.crt; sign one root -extfile ca.ext -days -1; "
     "cat one.crt new.crt root.crt >ca.crt",
+    "openssl: cross-signed intermediate": "below two root; below one root; cat root.crt one.crt >ca.crt; "
+    "sign one two -extfile ca.ext -days 90; cat one.crt >>ca.crt",
     "openssl: ecparam": "openssl ecparam -genkey -name prime256v1 -out node.key; certify",
     "openssl: EC key without its public part": "edit node.key openssl ec -no_public",
     "openssl: compressed point": "edit node.key openssl ec -conv_form compressed; certify",

@@ -1,6 +1,8 @@
 //! Completes this node's own chains from its CA file, and warns if other nodes would refuse them. That is no error,
 //! because they may trust other CAs.
 
+use std::cmp::Reverse;
+
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
@@ -45,7 +47,8 @@ fn missing_intermediates<'a>(settings: &'a TlsSettings<'_>, chain: &[Certificate
     issuers.take_while(|issuer| !issuer.is_self_issued()).take(INTERMEDIATES_MAX).collect()
 }
 
-/// A trusted CA that has signed `certificate` and is valid now. A root is preferred, and then the latest expiry.
+/// A trusted CA that has signed `certificate` and is valid now. As in OpenSSL, the first one in the file selects
+/// among cross-signed certificates. Its latest renewal is used.
 fn valid_issuer<'a>(settings: &'a TlsSettings<'_>, certificate: &ChainCertificate) -> Option<&'a ChainCertificate> {
     let algorithms = settings.provider.signature_verification_algorithms.all;
     let now = UnixTime::now().as_secs();
@@ -59,10 +62,12 @@ fn valid_issuer<'a>(settings: &'a TlsSettings<'_>, certificate: &ChainCertificat
         }
     };
     let authorities = settings.trusted.with_subject(&certificate.issuer).filter(|trusted| trusted.is_authority);
-    authorities
+    let valid: Vec<&ChainCertificate> = authorities
         .map(|trusted| &trusted.certificate)
         .filter(|issuer| (issuer.not_before..=issuer.not_after).contains(&now) && has_signed(issuer))
-        .max_by_key(|issuer| (issuer.is_self_issued(), issuer.not_after))
+        .collect();
+    let first = *valid.first()?;
+    valid.into_iter().filter(|issuer| issuer.issuer == first.issuer).min_by_key(|issuer| Reverse(issuer.not_after))
 }
 
 /// Checks the server certificate and, if this node connects to others over TLS, its client certificate.
