@@ -125,9 +125,7 @@ pub(super) fn add_validated_arguments(server: &Server, id: CommandId, argv: &[&[
         Some(Harmless::SentinelOptions) => {
             &|index, word| shown_if(index == 0 || is_among(word, SENTINEL_OPTIONS), word)
         }
-        Some(Harmless::Rules) => {
-            &|index, word| if index == 0 { shown_if(is_plain_name(word), word) } else { rule(server, word) }
-        }
+        Some(Harmless::Rules) => &|index, word| if index == 0 { user_name(word) } else { rule(server, word) },
         Some(Harmless::Action(_) | Harmless::ExistingUsers) | None => return,
     };
     record.set_arguments(words.iter().enumerate().map(|(index, word)| show(index, word)));
@@ -149,9 +147,14 @@ fn is_user(server: &Server, name: &[u8]) -> bool {
     server.acl.user(name).is_some() && is_plain_name(name)
 }
 
+/// The name of an existing user or role.
+pub(super) fn user_name(name: &[u8]) -> String {
+    shown_if(is_plain_name(name), name)
+}
+
 /// If ACL SETUSER lacks the name or the space after it, it creates a user whose name contains a rule.
 fn is_plain_name(name: &[u8]) -> bool {
-    !name.chunks(1).any(has_sigil)
+    !has_sigil(name) && !name.iter().any(|byte| b"><#".contains(byte))
 }
 
 /// Whether a word begins like a rule with a password, a hash, or a pattern of keys or channels.

@@ -113,7 +113,8 @@ pub(crate) fn note_error(server: &Server, index: ClientIndex, error: &CommandErr
 
 fn is_denial(error: &CommandError) -> bool {
     let text = error.to_string();
-    text.starts_with("NOPERM") || text.contains("option of SORT denied due to insufficient ACL")
+    let is_of_sort = |option| text.starts_with(&format!("ERR {option} option of SORT denied due to insufficient ACL"));
+    text.starts_with("NOPERM") || is_of_sort("BY") || is_of_sort("GET")
 }
 
 pub(crate) fn submit(server: &Server, record: &Record) {
@@ -150,7 +151,7 @@ fn client_record(server: &Server, index: ClientIndex, id: CommandId, context: Co
     let proxied_for = server.clients.ext(index).map(|ext| &ext.application.0).filter(|address| !address.is_empty());
     Some(Record {
         proxied_for: proxied_for.map(|address| record::text(address.as_bytes())),
-        user: Some(record::text(&client.user)),
+        user: Some(commands::user_name(&client.user)),
         address: Some(client.addr.clone()),
         command: Some(server.commands.entry(id).full_name.clone()),
         context: Some(context.name()),

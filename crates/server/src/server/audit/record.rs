@@ -59,7 +59,7 @@ impl Record {
     pub fn login(method: &'static str, user: Option<&[u8]>, address: &str, has_succeeded: bool) -> Record {
         Record {
             event: "login",
-            user: user.map(text),
+            user: user.map(super::commands::user_name),
             address: Some(address.to_owned()),
             result: if has_succeeded { "success" } else { "failure" },
             method: Some(method),
