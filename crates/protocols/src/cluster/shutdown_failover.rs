@@ -86,13 +86,18 @@ impl Cluster {
     pub fn is_handing_over(&self) -> bool {
         // A master that exits with an open dispute would have to settle it at its next start, which takes longer.
         let is_settling = self.is_arbitrating() && !self.is_arbitration_overdue() && self.has_linked_majority();
-        self.manual.shutdown_failover.is_some() || is_settling || self.may_have_to_concede()
+        self.manual.shutdown_failover.is_some() || is_settling || self.has_connected_candidate()
+    }
+
+    /// Could a winner still need this node's concession, including one that only waits for nodes.conf?
+    pub(crate) fn may_have_to_concede(&self) -> bool {
+        self.has_connected_candidate() || self.is_conceding()
     }
 
     /// Could a connected candidate have won its graceful failover? Without this master's concession, it would need
     /// voters that may not exist, or that wait for concessions themselves.
-    pub(crate) fn may_have_to_concede(&self) -> bool {
-        let Some(dispute) = self.manual.dispute() else { return self.is_conceding() };
+    fn has_connected_candidate(&self) -> bool {
+        let Some(dispute) = self.manual.dispute() else { return false };
         self.nodes.get(dispute.rival).is_some_and(|rival| self.is_available(dispute.rival, rival))
     }
 

@@ -236,7 +236,7 @@ pub fn resume(server: &mut Server) {
 /// Checks whether a replica has taken over. Returns true if the shutdown must keep waiting: for the failover to
 /// complete, for clients to be redirected to the new master, or, if the failover has failed, for lagging replicas.
 fn poll_failover(server: &mut Server) -> bool {
-    if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
+    if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over() || cluster.may_have_to_concede())
         || sync_replication::voting::awaits_failover(&SyncContext::of(server))
     {
         return true;
