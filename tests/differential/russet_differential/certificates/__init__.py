@@ -4,7 +4,7 @@ import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -15,7 +15,8 @@ from russet_bench.launcher import IMMEDIATE_SYNC, Program, free_port, launch, wa
 
 from . import recipes
 
-LINK_SECONDS = 5
+LINK_SECONDS = 15
+START_ATTEMPTS = 3
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,14 @@ def _first_failure(program: Program, redis: Program, directory: Path) -> str | N
 
 
 def _start(stack: ExitStack, program: Program, directory: Path, options: Sequence[str]) -> Node:
+    """Another process can take a port before the server binds it, so a failed start is repeated."""
+    for _ in range(START_ATTEMPTS - 1):
+        with suppress(BenchError):
+            return _start_once(stack, program, directory, options)
+    return _start_once(stack, program, directory, options)
+
+
+def _start_once(stack: ExitStack, program: Program, directory: Path, options: Sequence[str]) -> Node:
     tls_port = free_port()
     bus_port = free_port()
     tls = ["--tls-port", str(tls_port), "--cluster-port", str(bus_port), "--tls-replication", "yes"]
