@@ -124,7 +124,7 @@ fn a_node_can_join_right_after_a_restart() {
         sleep(QUIET / 2);
         let ports = six.ports();
         redis_cli_cluster(&format!("add-node 127.0.0.1:{} 127.0.0.1:{}", ports[joining], ports[1]));
-        // With `--cluster-slave`, redis-cli would go on to name the master that it saw at its start.
+        // With `--cluster-slave`, redis-cli would then name the master that it saw at its start.
         sleep(QUIET.saturating_sub(restarted.elapsed()));
         assert!(six.is_master(master));
         six.replicate(joining, master);

@@ -2,7 +2,7 @@
 
 use super::StreamId;
 
-/// What a trim has removed.
+/// The entries that a trim has removed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trimmed {
     pub count: u64,

@@ -1,4 +1,4 @@
-//! One line of the audit log. docs/audit-log.md describes its fields.
+//! The record that becomes a line of the audit log. docs/audit-log.md describes its fields.
 
 use serde::Serialize;
 
@@ -8,7 +8,7 @@ const TEXT_BYTES_MAX: usize = 128;
 /// Further arguments are only counted. Each also costs the bytes of its quotes and its comma.
 const ARGUMENT_BYTES_MAX: usize = 4096;
 
-/// Who can cause an event. A flood of events must not displace those of a more trusted client.
+/// The least trusted client that can cause an event. A flood must not displace the events of a more trusted client.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Priority {
     #[default]
