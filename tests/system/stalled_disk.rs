@@ -59,6 +59,8 @@ fn a_diskless_replica_syncs_while_a_cancelled_save_hangs() {
     conn.ask_inline("BGSAVE");
     wait_until("pieces wait for the writer", || conn.info("current_cow_size") > 6 << 20);
     assert_eq!(conn.ask_inline("BGSAVE CANCEL"), "+Background saving cancelled");
+    // The compressed snapshot fits in memory. A larger one would spill to the hung disk if the replica fell behind.
+    assert_eq!(conn.ask_inline("CONFIG SET rdbcompression yes"), "+OK");
     let replica = Server::start(RUSSET, &["--replicaof", "127.0.0.1", &master.port().to_string()]);
     wait_until("the replica has the keys", || Conn::to(&replica).ask_inline("DBSIZE") == ":30001");
 }
