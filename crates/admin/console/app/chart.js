@@ -1,4 +1,5 @@
 // A time series in a card. The readout shows the newest values, or those under the pointer.
+// Values that cover only some shards form a separate, dotted series, so that a lost history does not look like growth.
 
 import { fill, h, styled } from "./dom.js";
 import { size, time } from "./format.js";
@@ -7,11 +8,12 @@ import { card } from "./widgets.js";
 /**
  * @typedef {import("./history.js").Sample} Sample
  * @typedef {{label?: string, color: number, isLimit?: boolean, value: (sample: Sample) => number}} Line
- * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, isLogarithmic?: boolean, isSum?: boolean, lines: Line[]}} ChartSpec
- * @typedef {{gaps: boolean[], failoversMs: number[]}} Marks `gaps` has an element per row.
+ * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, isLogarithmic?: boolean, lines: Line[]}} ChartSpec
+ * @typedef {{gaps: (string | null)[], failoversMs: number[]}} Marks For each incomplete row, `gaps` has a label such as "2 of 3 shards".
  */
 
 const HEIGHT = 170;
+const FONT_PX = 11;
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const POWERS_OF_TEN = Array.from({ length: 12 }, (_, power) => 10 ** power);
 const DECIMAL_STEPS = POWERS_OF_TEN.flatMap((step) => [step, 2 * step, 5 * step]);
@@ -22,21 +24,39 @@ function isolatedRows(plot, series) {
   return [...has.keys()].filter((row) => has[row] && !has[row - 1] && !has[row + 1]);
 }
 
-/** Shades the gaps, and draws a line at each failover. @param {import("uplot")} plot @param {Marks} marks @param {string} shade @param {string} line */
-function drawMarks(plot, { gaps, failoversMs }, shade, line) {
-  const {
-    ctx,
-    bbox,
-    data: [times],
-  } = plot;
-  /** @param {number} time */
-  const x = (time) => Math.round(plot.valToPos(time, "x", true));
+/** The canvas position of a time. @param {import("uplot")} plot @param {number} timeMs */
+const xOf = (plot, timeMs) => Math.round(plot.valToPos(timeMs, "x", true));
+
+/** The runs of rows with the same label. @param {Marks["gaps"]} gaps */
+function periods(gaps) {
+  /** @type {{label: string, first: number, last: number}[]} */
+  const found = [];
+  for (const [row, label] of gaps.entries()) {
+    if (!label) continue;
+    if (label === gaps[row - 1]) found[found.length - 1].last = row;
+    else found.push({ label, first: row, last: row });
+  }
+  return found;
+}
+
+/** Shades and labels the gaps, and draws a line at each failover. @param {import("uplot")} plot @param {Marks} marks @param {{shade: string, label: string, failover: string}} colors */
+function drawMarks(plot, { gaps, failoversMs }, colors) {
+  const { ctx, bbox } = plot;
+  const [times] = plot.data;
   ctx.save();
-  ctx.fillStyle = shade;
-  for (let row = 1; row < gaps.length; row++)
-    if (gaps[row]) ctx.fillRect(x(times[row - 1]), bbox.top, x(times[row]) - x(times[row - 1]), bbox.height);
-  ctx.fillStyle = line;
-  for (const time of failoversMs) ctx.fillRect(x(time), bbox.top, 1.5 * devicePixelRatio, bbox.height);
+  ctx.font = `${FONT_PX * devicePixelRatio}px ${getComputedStyle(document.body).fontFamily}`;
+  ctx.textAlign = "center";
+  ctx.textBaseline = "bottom";
+  for (const { label, first, last } of periods(gaps)) {
+    const left = xOf(plot, times[Math.max(0, first - 1)]);
+    const width = xOf(plot, times[last]) - left;
+    ctx.fillStyle = colors.shade;
+    ctx.fillRect(left, bbox.top, width, bbox.height);
+    ctx.fillStyle = colors.label;
+    if (ctx.measureText(label).width < width) ctx.fillText(label, left + width / 2, bbox.top);
+  }
+  ctx.fillStyle = colors.failover;
+  for (const time of failoversMs) ctx.fillRect(xOf(plot, time), bbox.top, 1.5 * devicePixelRatio, bbox.height);
   ctx.restore();
 }
 
@@ -64,22 +84,40 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
   /** @param {import("uplot")} plot */
   const showValues = ({ cursor, data }) => {
     const row = cursor.idx ?? data[0].length - 1;
-    for (const [index, value] of values.entries()) fill(value, format(data[index + 1][row]));
-    fill(caption, typeof cursor.idx === "number" ? time(data[0][row]) : note);
+    for (const [index, value] of values.entries())
+      fill(value, format(data[1 + index][row] ?? data[1 + lines.length + index][row]));
+    const gap = marks.gaps[row];
+    fill(caption, typeof cursor.idx === "number" ? time(data[0][row]) : note, gap && ` · ${gap}`);
   };
   /** @type {Marks} */
   let marks = { gaps: [], failoversMs: [] };
   const axis = {
     stroke: colorOf(caption),
-    font: `11px ${getComputedStyle(document.body).fontFamily}`,
+    font: `${FONT_PX}px ${getComputedStyle(document.body).fontFamily}`,
     ticks: { show: false },
   };
+  /** @type {import("uplot").Series[]} */
+  const completeSeries = swatches.map((swatch, index) => ({
+    stroke: colorOf(swatch),
+    ...(lines[index].isLimit ? { dash: [5, 4] } : { fill: colorOf(swatch, 0.09) }),
+    width: 1.5,
+    points: { show: true, size: 3, fill: colorOf(swatch), filter: isolatedRows },
+  }));
+  /** @type {import("uplot").Series[]} */
+  const partialSeries = completeSeries.map(({ stroke, width, points }) => ({
+    stroke,
+    width,
+    points,
+    dash: [2 * devicePixelRatio, 2 * devicePixelRatio],
+  }));
+  const series = [{}, ...completeSeries, ...partialSeries];
+  const markColors = () => ({ shade: colorOf(caption, 0.16)(), label: colorOf(caption)(), failover: colorOf(area)() });
   /** @type {import("uplot").Options} */
   const options = {
     width: 300,
     height: HEIGHT,
     ms: 1,
-    padding: [10, 18, 0, 0],
+    padding: [FONT_PX + 2, 18, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false } },
     scales: {
@@ -109,22 +147,14 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
         values: (_, ticks) => ticks.map(format),
       },
     ],
-    series: [
-      {},
-      ...swatches.map((swatch, index) => ({
-        stroke: colorOf(swatch),
-        ...(lines[index].isLimit ? { dash: [5, 4] } : { fill: colorOf(swatch, 0.09) }),
-        width: 1.5,
-        points: { show: true, size: 3, fill: colorOf(swatch), filter: isolatedRows },
-      })),
-    ],
+    series,
     hooks: {
       setCursor: [showValues],
       setData: [showValues],
-      draw: [(plot) => drawMarks(plot, marks, colorOf(caption, 0.16)(), colorOf(area)())],
+      draw: [(plot) => drawMarks(plot, marks, markColors())],
     },
   };
-  const plot = new window.uPlot(options, [[], ...lines.map(() => [])], area);
+  const plot = new window.uPlot(options, [[], ...series.slice(1).map(() => [])], area);
   const observer = new ResizeObserver(() => plot.setSize({ width: area.clientWidth, height: HEIGHT }));
   observer.observe(area);
   addEventListener("themechange", () => plot.redraw(), { signal });
@@ -138,7 +168,9 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
     const columns = lines.map(({ value }) =>
       samples.map((sample) => (sample && Number.isFinite(value(sample)) ? value(sample) : null)),
     );
-    plot.setData([timesMs, ...columns]);
+    const complete = columns.map((column) => column.map((value, row) => (marks.gaps[row] ? null : value)));
+    const partial = columns.map((column) => column.map((value, row) => (marks.gaps[row] ? value : null)));
+    plot.setData([timesMs, ...complete, ...partial]);
   };
   return { element, update };
 }

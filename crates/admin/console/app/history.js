@@ -83,21 +83,12 @@ export function combine(histories, timesMs, shards = 1) {
       // Earlier releases record only the total.
       ["data_memory", sum((sample) => sample.data_memory ?? sample.used_memory)],
       ["maxmemory", sum((sample) => sample.maxmemory || NaN)],
-      ["missing_shards", Math.max(0, Math.min(...samples.map((sample) => sample.shards ?? shards)) - samples.length)],
+      ["shards", Math.min(...samples.map((sample) => sample.shards ?? shards))],
+      ["known_shards", samples.length],
       ...["p50_ns", "p99_ns", "queue_delay_usec"].map((name) => [
         name,
         Math.max(...samples.map((sample) => sample[name] ?? -Infinity)),
       ]),
     ]);
   });
-}
-
-/** Drops the sums that cover fewer shards than a later one. A lost history would otherwise look like growth. @param {(Sample | null)[]} samples */
-export function comparableSums(samples) {
-  let fewestMissing = Infinity;
-  const reversed = [...samples].reverse().map((sample) => {
-    fewestMissing = Math.min(fewestMissing, sample?.missing_shards ?? Infinity);
-    return sample?.missing_shards === fewestMissing ? sample : null;
-  });
-  return reversed.reverse();
 }

@@ -377,6 +377,67 @@ test("the topology shows a running migration, and the failover of a killed maste
   await see("Disconnected");
 });
 
+test("a console that is opened after a master's crash", async (t) => {
+  const cluster = await startCluster(1, SECURE_BUS);
+  const [crashed, serving] = cluster;
+  const successorPort = /port=(\d+)/.exec(await crashed.cli("INFO replication"))?.[1];
+  const successor = cluster.find((node) => node.port === Number(successorPort));
+  assert.ok(successor);
+  // The survivors need some history of the complete cluster.
+  for (const node of cluster.slice(1, 3))
+    await eventually(async () => assert.match(await node.cli("INFO history_5m"), /^history_shards:.*( 3){5}/m));
+  const beforeCrashMs = Date.now() - 2000;
+  crashed.child.kill("SIGKILL");
+  await eventually(async () => assert.match(await successor.cli("INFO history_5m"), /^history_is_master:.*0( 1){4}/m));
+  t.after(() => {
+    for (const node of cluster) node.child.kill("SIGKILL");
+  });
+
+  await t.test("draws the earlier sums of the other shards, marked as partial", async () => {
+    await page.goto(serving.url);
+    await see("Failover at");
+    for (const title of ["Requests", "Memory", "Evictions", "Clients", "Errors", "Commands", "Network"]) {
+      const chart = page.locator("section", { has: page.getByRole("img", { name: `${title} over time` }) });
+      const plot = chart.locator(".u-over");
+      await eventually(async () => {
+        // The axis spans about five minutes, and ends about three seconds ago.
+        const width = await plot.evaluate((element) => element.clientWidth);
+        const ageMs = Date.now() - 3000 - beforeCrashMs;
+        await plot.hover({ position: { x: width * (1 - ageMs / 297_000), y: 20 } });
+        assert.match(await chart.innerText(), /:\d\d · 2 of 3 shards\s+\d/);
+      });
+      await page.mouse.move(0, 0);
+      await eventually(async () => assert.doesNotMatch(await chart.innerText(), /shards/));
+    }
+  });
+
+  await t.test("shows the remedies first", async () => {
+    await page.goto(`${serving.url}/#/topology`);
+    await see("Restart the node", ".findings");
+    await see("Slot map");
+    assert.deepEqual(await page.locator("main h2").allInnerTexts(), ["Findings", "Slot map", "Shards", "Timeline"]);
+  });
+
+  await t.test("lists the dead master in its shard, and a new master in none", async () => {
+    const busPort = await freePort();
+    const added = await startNode({ "cluster-enabled": "yes", "cluster-port": busPort, ...SECURE_BUS });
+    cluster.push(added);
+    await serving.cli(`CLUSTER MEET 127.0.0.1 ${added.port} ${busPort}`);
+    await see(added.address, "tr:has-text('No slots')");
+    await see(successor.address, "tr:has-text('Shard 1')");
+    const nextRow = await page.locator("tr:has-text('Shard 1') + tr td").allInnerTexts();
+    assert.deepEqual(nextRow.slice(0, 4), ["", crashed.address, "replaced", "unreachable"]);
+  });
+
+  await t.test("lists the dead master apart if the user may not run CLUSTER SHARDS", async () => {
+    await page.goto("about:blank");
+    await serving.cli("ACL SETUSER default -cluster|shards");
+    await page.goto(`${serving.url}/#/topology`);
+    await see(crashed.address, "tr:has-text('No slots')");
+    assert.equal(await serving.cli("ACL LOG"), "");
+  });
+});
+
 test("an overloaded node is marked, with its queueing delay", async () => {
   // Until the navigation, the page still polls the node that the previous test killed.
   const { url } = await startNode();

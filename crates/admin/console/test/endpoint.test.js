@@ -5,7 +5,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { afterEach, test } from "node:test";
 import { display, parseEscapes, quote, splitArguments } from "../app/bytes.js";
-import { combine, comparableSums, extend, parseSamples } from "../app/history.js";
+import { combine, extend, parseSamples } from "../app/history.js";
 import {
   DIRECTORY,
   eventually,
@@ -422,15 +422,15 @@ test("histories are summed despite clock skew and stalls", () => {
   );
 });
 
-test("a lost history is a gap instead of growth, and a restart keeps the samples that the page has", () => {
+test("a sum counts the shards that it covers, and a restart keeps the samples that the page has", () => {
   /** @param {number[]} times */
   const history = (times) => times.map((at) => ({ unix_ms: at, node_ms: at, elapsed_ms: 1000, clients: 5, shards: 2 }));
   const clients = (/** @type {number[]} */ times) =>
-    comparableSums(combine([history([1000, 2000, 3000]), history(times)], [500, 1500, 2500])).map(
-      (sum) => sum?.clients,
+    combine([history([1000, 2000, 3000]), history(times)], [500, 1500, 2500]).map(
+      (sum) => `${sum?.clients} in ${sum?.known_shards} of ${sum?.shards}`,
     );
-  assert.deepEqual(clients([3000]), [undefined, undefined, 10]);
-  assert.deepEqual(clients([1000]), [10, 5, 5]);
+  assert.deepEqual(clients([3000]), ["5 in 1 of 2", "5 in 1 of 2", "10 in 2 of 2"]);
+  assert.deepEqual(clients([1000]), ["10 in 2 of 2", "5 in 1 of 2", "5 in 1 of 2"]);
   const restarted = { server_time_usec: "3000000", history_unix_ms: "3000", queue_delay_usec: "70" };
   assert.deepEqual(
     extend(history([1000]), restarted, 3000).map((sample) => sample.queue_delay_usec),

@@ -2,7 +2,7 @@ import { callAll, fields, infoRows, nodes, server } from "../api.js";
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
 import { clip, compact, duration, integer, micros, percent, size, time } from "../format.js";
-import { combine, comparableSums, extend, promotions } from "../history.js";
+import { combine, extend, promotions } from "../history.js";
 import { empty, facts, heading, incomplete, live, notice, parameterMenu } from "../widgets.js";
 
 /** Zero means that no command ran. The server measures whole microseconds. @param {number} ns */
@@ -14,7 +14,6 @@ const CHARTS = [
     title: "Requests",
     note: "per second",
     format: compact,
-    isSum: true,
     lines: [{ color: 0, value: (s) => s.requests }],
   },
   {
@@ -38,7 +37,6 @@ const CHARTS = [
     title: "Memory",
     note: "data and maxmemory",
     format: size,
-    isSum: true,
     lines: [
       { label: "data", color: 2, value: (s) => s.data_memory },
       { label: "limit", color: 4, isLimit: true, value: (s) => s.maxmemory },
@@ -48,7 +46,6 @@ const CHARTS = [
     title: "Evictions",
     note: "keys per second",
     format: compact,
-    isSum: true,
     lines: [
       { label: "evicted", color: 5, value: (s) => s.evicted },
       { label: "expired", color: 4, value: (s) => s.expired },
@@ -58,14 +55,12 @@ const CHARTS = [
     title: "Clients",
     note: "connections",
     format: compact,
-    isSum: true,
     lines: [{ color: 1, value: (s) => s.clients }],
   },
   {
     title: "Errors",
     note: "per second, with redirects",
     format: compact,
-    isSum: true,
     lines: [{ color: 5, value: (s) => s.errors }],
   },
   {
@@ -78,7 +73,6 @@ const CHARTS = [
     title: "Commands",
     note: "per second, by kind",
     format: compact,
-    isSum: true,
     lines: [
       { label: "reads", color: 1, value: (s) => s.reads },
       { label: "writes", color: 2, value: (s) => s.writes },
@@ -89,7 +83,6 @@ const CHARTS = [
     title: "Network",
     note: "per second",
     format: size,
-    isSum: true,
     lines: [
       { label: "in", color: 2, value: (s) => s.input_bytes },
       { label: "out", color: 4, value: (s) => s.output_bytes },
@@ -142,17 +135,19 @@ export function overview(signal, params) {
       history.filter((sample) => isSingle || (sample.is_master && sample.shards !== 0)),
     );
     const samples = combine(counted, times, shards);
-    const sums = isSingle ? samples : comparableSums(samples);
     const first = samples.findIndex(Boolean);
     const marks = {
-      gaps: samples.map((sample, row) => (sample ? !isSingle && sample.missing_shards > 0 : first >= 0 && row > first)),
+      gaps: samples.map((sample, row) => {
+        if (!sample) return first >= 0 && row > first ? "no history" : null;
+        const isPartial = !isSingle && sample.known_shards < sample.shards;
+        return isPartial ? `${sample.known_shards} of ${sample.shards} shards` : null;
+      }),
       failoversMs: [...histories.values()]
         .flatMap(promotions)
         .filter((at) => at > times[0] && at <= end)
         .sort((a, b) => a - b),
     };
-    if (!signal.aborted)
-      for (const [index, { update }] of charts.entries()) update(times, CHARTS[index].isSum ? sums : samples, marks);
+    if (!signal.aborted) for (const { update } of charts) update(times, samples, marks);
 
     const databases = infos.filter(({ info }) => isSingle || info.role === "master").flatMap((node) => node.databases);
     const [keys, expiring] = ["keys", "expires"].map((name) =>
@@ -194,7 +189,13 @@ export function overview(signal, params) {
 /** @param {import("../chart.js").Marks} marks */
 function legend({ gaps, failoversMs }) {
   const entries = [
-    gaps.includes(true) && h("span", {}, h("i", "swatch gap"), "A node's history is missing, so sums are incomplete."),
+    gaps.some(Boolean) &&
+      h(
+        "span",
+        {},
+        h("i", "swatch gap"),
+        "Partial: a node's history is missing. Any dotted lines cover only the other shards.",
+      ),
     failoversMs.length > 0 &&
       h("span", {}, h("i", "swatch failover"), `Failover at ${clip(failoversMs.map(time).join(", "), 80)}`),
   ];

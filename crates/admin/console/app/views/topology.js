@@ -1,4 +1,4 @@
-import { call, callAll, fields, infoRows, list, nodes as members, pairs, request, server } from "../api.js";
+import { call, callAll, fields, infoRows, list, nodes as members, pairs, request, server, session } from "../api.js";
 import { display } from "../bytes.js";
 import { h, styled } from "../dom.js";
 import { clip, compact, counted, duration, integer, size, time } from "../format.js";
@@ -58,19 +58,14 @@ export function topology(signal) {
   }
   return [
     heading("Topology"),
+    server.mode === "cluster" && card("Findings", h("code", {}, "russet cluster check"), live(signal, 5000, findings)),
     live(signal, 2000, { cluster, standalone, sentinel }[server.mode], "stack"),
-    h(
-      "div",
-      "grid halves",
-      card("Timeline", `as seen by ${server.members[0].address}`, live(signal, 500, timeline)),
-      server.mode === "cluster" &&
-        card("Findings", h("code", {}, "russet cluster check"), live(signal, 5000, findings)),
-    ),
+    card("Timeline", `as seen by ${server.members[0].address}`, live(signal, 500, timeline)),
   ];
 }
 
 async function cluster() {
-  const [{ shards, migrations, uncovered_slots }, stats] = await Promise.all([
+  const [{ shards: surveyed, migrations, uncovered_slots }, stats] = await Promise.all([
     request("GET cluster"),
     callAll(
       members().filter((member) => member.is_linked),
@@ -78,6 +73,7 @@ async function cluster() {
     ).catch(() => null),
   ]);
   const overloads = new Map(stats?.replies.map(({ node, reply }) => [node, overload(fields(reply))]));
+  const shards = await groupFormerMasters(surveyed);
   // This order keeps a shard's number and colour across failovers.
   shards.sort((a, b) => (a.slots[0]?.[0] ?? SLOTS) - (b.slots[0]?.[0] ?? SLOTS));
   const all = shards.flatMap((shard) => shard.nodes);
@@ -115,6 +111,38 @@ async function cluster() {
     ),
     syncCard(shards.map(({ nodes }) => nodes[0])),
   ];
+}
+
+/**
+ * Moves each replaced master into its successor's shard. Until such a node rejoins as a replica, the survey lists it as
+ * a shard without slots.
+ * @param {Shard[]} shards
+ */
+async function groupFormerMasters(shards) {
+  const slotless = shards.filter((shard) => shard.slot_count === 0 && shard.nodes[0].role === "master");
+  if (slotless.length === 0) return shards;
+  const groups = await nodeIdsByShard();
+  const moved = new Set();
+  for (const shard of slotless) {
+    const [master, ...replicas] = shard.nodes;
+    const ids = groups.find((group) => group.includes(master.id)) ?? [];
+    const successor = shards.find(({ slot_count, nodes }) => slot_count > 0 && ids.includes(nodes[0].id));
+    if (!successor) continue;
+    successor.nodes.push({ ...master, role: "replaced" }, ...replicas);
+    moved.add(shard);
+  }
+  return shards.filter((shard) => !moved.has(shard));
+}
+
+/** Empty if CLUSTER SHARDS is unavailable. A denied attempt would add to the ACL log at every poll. */
+async function nodeIdsByShard() {
+  if (!session.may("cluster|shards")) return [];
+  const reply = await call(server.members[0].address, ["CLUSTER", "SHARDS"]).catch(() => null);
+  return list(reply).map((shard) => {
+    const entries = list(shard);
+    const nodes = list(entries[entries.indexOf("nodes") + 1]);
+    return nodes.map((node) => Object.fromEntries(pairs(node)).id);
+  });
 }
 
 /** The in-sync sets, if synchronous replication is on. @param {Pick<NodeStatus, "address" | "sync_replication">[]} nodes */
@@ -294,12 +322,13 @@ const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("
 
 async function findings() {
   if (!server.may_contact_peers && server.members.length > 1)
-    return empty("Not checked", "The check needs access to every node.");
+    return h("p", "body note", "Not checked. The check needs access to every node.");
   const found = await request("GET findings");
-  if (found.length === 0) return empty("No findings", "Slots, replicas, configuration and users are consistent.");
+  if (found.length === 0)
+    return h("p", "body note", "No findings. Slots, replicas, configuration and users are consistent.");
   return h(
     "ul",
-    "findings",
+    { className: "findings scroll", tabIndex: 0, ariaLabel: "Findings" },
     found.map((finding) =>
       h(
         "li",
