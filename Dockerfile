@@ -14,12 +14,17 @@ COPY scripts/build-pgo scripts/
 # The build context has no .git directory.
 ARG RUSSET_COMMIT
 RUN program=$(bash scripts/build-pgo) && strip --strip-debug -o /russet "$program"
+COPY LICENSE-APACHE LICENSE-MIT ./
+COPY scripts/licenses scripts/
+COPY scripts/ci/artifacts scripts/ci/artifacts
+RUN bash scripts/licenses /licenses
 
 FROM debian:bookworm-slim AS common
 # `russet cli` and `russet migrate` verify managed services against the public CAs.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 RUN groupadd --system --gid 999 russet && useradd --system --uid 999 --gid 999 --home-dir /data --create-home russet
 COPY --from=build /russet /usr/local/bin/russet
+COPY --from=build /licenses /usr/share/doc/russet
 COPY scripts/cluster /usr/local/bin/russet-cluster
 COPY scripts/servers.sh /usr/local/bin/
 COPY deploy/packaging/container-start deploy/packaging/container-health /usr/local/bin/

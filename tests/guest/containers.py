@@ -16,6 +16,7 @@ CLUSTER_PORTS = range(7000, 7006)
 COMPOSE = "docker compose --profile cluster"
 PREBUILT_STAGE = """FROM scratch AS build
 COPY prebuilt/usr/bin/russet /russet
+COPY prebuilt/usr/share/doc/russet/LICENSE-* prebuilt/usr/share/doc/russet/THIRD-PARTY-NOTICES /licenses/
 COPY prebuilt/ca-certificates.crt /etc/ssl/certs/
 """
 
@@ -53,6 +54,9 @@ class Containers(ServerTestCase):
         self.start("-v ./empty.conf:/own.conf russet /own.conf")
         self.assertEqual(server_user(), "999:999")
         self.assertRaisesRegex(ReplyError, "DENIED", call, PORT, "PING")
+
+    def test_the_server_user_can_read_the_notices(self) -> None:
+        run("docker run --rm russet grep -q jemalloc /usr/share/doc/russet/THIRD-PARTY-NOTICES")
 
     def test_the_default_image_has_valkeys_names_and_variables(self) -> None:
         self.start("--read-only --cap-drop ALL -e VALKEY_EXTRA_FLAGS='--requirepass secret' russet valkey-server")

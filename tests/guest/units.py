@@ -55,8 +55,10 @@ class Units(unittest.TestCase):
         self.assert_state_is_kept()
 
     def test_removal_stops_the_units_and_keeps_the_data(self) -> None:
+        self.assertEqual(unit_property("russet-backup.timer", "UnitFileState"), "disabled")
+        run("systemctl enable --now russet-backup.timer")
         run("apt-get remove -y russet")
-        for unit in PORTS:
+        for unit in *PORTS, "russet-backup.timer":
             self.assertEqual(unit_property(unit, "ActiveState"), "inactive")
             self.assertEqual(unit_property(unit, "LoadState"), "not-found")
         self.assertEqual(run("find /etc/systemd -name 'russet*'"), "")
