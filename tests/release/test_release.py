@@ -1,0 +1,116 @@
+"""Tests scripts/release on the program that RUSSET_TEST_PROGRAM names. It needs Debian 12, Helm and rpm."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+RELEASE = REPOSITORY / "scripts/release"
+PROGRAM = Path(os.environ["RUSSET_TEST_PROGRAM"]).resolve()
+VERSION = re.findall(r'^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text(), re.MULTILINE)[0]
+
+
+def run(*command: str | Path, cwd: Path | None = None) -> str:
+    return subprocess.check_output(command, cwd=cwd, encoding="utf-8")
+
+
+class Artifacts(unittest.TestCase):
+    directory: Path
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.directory = Path(tempfile.mkdtemp())
+        cls.addClassCleanup(shutil.rmtree, cls.directory)
+        options = ["--image", "registry.example/Owner/Cache", "--tag", f"v{VERSION}"]
+        run("env", "DPKG_DEB_COMPRESSOR_TYPE=none", RELEASE, "--program", PROGRAM, *options, cls.directory)
+
+    def file(self, suffix: str) -> Path:
+        [path] = self.directory.glob(f"*{suffix}")
+        return path
+
+    def test_the_checksums_cover_every_file(self) -> None:
+        lines = run("sha256sum", "--check", "SHA256SUMS", cwd=self.directory).splitlines()
+        self.assertCountEqual([line.split(":")[0] for line in lines] + ["SHA256SUMS"], os.listdir(self.directory))
+
+    def test_every_package_has_the_licenses_and_the_backup_units(self) -> None:
+        names = "LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES", "russet-backup.service", "russet-backup.timer"
+        for suffix, command in {".tar.gz": "tar -tf", ".deb": "dpkg-deb -c", ".rpm": "rpm -qlp"}.items():
+            listing = run(*command.split(), self.file(suffix))
+            for name in names:
+                self.assertIn(f"/{name}\n", listing, suffix)
+
+    def test_the_rpm_protects_the_configuration(self) -> None:
+        query = "[%{FILENAMES} %{FILEMODES:perms} %{FILEUSERNAME} %{FILEFLAGS:fflags}\n]"
+        files = run("rpm", "-qp", "--queryformat", query, self.file(".rpm"))
+        self.assertIn("/etc/russet/russet.conf -rw-r----- russet cn\n", files)
+
+    def test_the_chart_names_the_published_image(self) -> None:
+        images = re.findall(r'image: "(.*)"', run("helm", "template", self.file(".tgz")))
+        self.assertEqual(set(images), {f"registry.example/owner/cache:{VERSION}"})
+
+    def test_the_sbom_lists_only_what_is_linked_or_embedded(self) -> None:
+        sbom = json.loads(self.file(".cdx.json").read_text())
+        self.assertEqual(sbom["metadata"]["component"]["version"], VERSION)
+        names = {component["name"] for component in sbom["components"]}
+        expected = {"jemalloc", "lua", "zstd", "aws-lc", "ring-core", "uplot", "rust-std", "adler2", "rustls"}
+        self.assertEqual(expected - names, set())
+        self.assertEqual(names & {"cc", "rcgen", "syn", "windows-sys"}, set())
+        required = {reference for edge in sbom["dependencies"] for reference in edge["dependsOn"]}
+        self.assertEqual(required, {component["bom-ref"] for component in sbom["components"]})
+
+    def test_the_notices_have_a_license_text_for_every_component(self) -> None:
+        notices = run("tar", "-xOf", self.file(".tar.gz"), "--wildcards", "*/THIRD-PARTY-NOTICES")
+        listed = re.findall(r"(\S+) (\S+)\n  Source: .+\n  License: .+\n  Texts: \d", notices)
+        for component in json.loads(self.file(".cdx.json").read_text())["components"]:
+            if not component["name"].startswith("russet"):
+                self.assertIn((component["name"], component["version"]), listed)
+        holders = "Jason Evans", "PUC-Rio", "Meta Platforms", "Yuta Mori", "Amazon.com", "Brian Smith", "Leon Sorokin"
+        self.assertEqual([holder for holder in holders if holder not in notices], [])
+
+
+class Failures(unittest.TestCase):
+    def setUp(self) -> None:
+        self.directory = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.directory)
+        self.out = self.directory / "out"
+        self.environment = dict(os.environ, PATH=f"{self.directory}:{os.environ['PATH']}")
+
+    def check_refused(self, message: str, program: Path, *options: str) -> None:
+        command = [str(RELEASE), "--program", str(program), *options, str(self.out)]
+        result = subprocess.run(command, env=self.environment, capture_output=True, text=True)
+        self.assertEqual(result.returncode, 1, result.stderr)
+        self.assertRegex(result.stderr, message)
+        self.assertEqual(list(self.out.glob("russet*")), [])
+
+    def compile(self, source: str) -> Path:
+        (self.directory / "main.c").write_text(source)
+        run("cc", "main.c", "-lm", cwd=self.directory)
+        return self.directory / "a.out"
+
+    def test_a_program_that_needs_a_newer_glibc_is_refused(self) -> None:
+        program = self.compile("#include <math.h>\nint main(int count, char **words) { return hypot(count, 2); }")
+        self.check_refused(r"hypot\n.* needs glibc 2\.35", program)
+
+    def test_another_program_is_refused(self) -> None:
+        self.check_refused("is not Russet", self.compile("int main(void) { return 0; }"))
+
+    def test_a_tag_of_another_version_is_refused(self) -> None:
+        self.check_refused("The tag is v0.0.1", PROGRAM, "--tag", "v0.0.1")
+
+    def test_an_image_with_a_tag_is_refused(self) -> None:
+        self.check_refused("without a tag", PROGRAM, "--image", "russet:latest")
+
+    def test_a_directory_with_files_is_refused(self) -> None:
+        self.out.mkdir()
+        (self.out / "stale").touch()
+        self.check_refused("not an empty directory", PROGRAM)
+
+    def test_without_python_packages_are_built_but_not_released(self) -> None:
+        (self.directory / "python3").symlink_to("/bin/false")
+        self.environment["DPKG_DEB_COMPRESSOR_TYPE"] = "none"
+        self.check_refused("Do not distribute.*\nA release needs the third-party notices", PROGRAM)
