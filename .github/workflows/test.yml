@@ -7,6 +7,12 @@ on:
   schedule:
     # Advisories appear without a commit.
     - cron: "17 4 * * 1"
+  workflow_call:
+    inputs:
+      runners:
+        description: The runners of the basic tier, as a JSON array
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -20,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+        runner: ${{ fromJSON(inputs.runners || '["ubuntu-24.04", "ubuntu-24.04-arm", "macos-15"]') }}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
@@ -41,9 +47,26 @@ jobs:
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: scripts/test --extended --long
+
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: scripts/build-site
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/site
+          retention-days: 7
 
   dependencies:
     runs-on: ubuntu-24.04

@@ -12,6 +12,7 @@ command -v javac >/dev/null || need_packages+=(default-jdk-headless)
 command -v openssl >/dev/null || need_packages+=(openssl)
 command -v curl >/dev/null || need_packages+=(curl)
 command -v spin >/dev/null || need_packages+=(spin)
+command -v rpmbuild >/dev/null || need_packages+=(rpm)
 command -v ip >/dev/null || need_packages+=(iproute2)
 export RUSSET_TEST_CHROMIUM=${RUSSET_TEST_CHROMIUM:-$(command -v chromium || echo /usr/bin/chromium)}
 [ -x "$RUSSET_TEST_CHROMIUM" ] || need_packages+=(chromium)
