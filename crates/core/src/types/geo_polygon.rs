@@ -15,9 +15,13 @@ impl Polygon {
             let latitude = vertex.latitude.to_radians();
             [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
         });
+        // `f64::hypot` would require glibc 2.35.
+        let distance_from_axis = (x * x + y * y).sqrt();
         // The centre must lie within a cell of the grid, which excludes its upper bounds.
-        let centre =
-            Point { longitude: y.atan2(x).to_degrees().min(180.0 - 1e-9), latitude: z.atan2(x.hypot(y)).to_degrees() };
+        let centre = Point {
+            longitude: y.atan2(x).to_degrees().min(180.0 - 1e-9),
+            latitude: z.atan2(distance_from_axis).to_degrees(),
+        };
         let reach =
             |of: fn(&Point) -> f64| self.0.iter().map(|vertex| (of(vertex) - of(&centre)).abs()).fold(0.0, f64::max);
         // No point is farther than the path along a parallel and a meridian, and no degree is longer than this.
