@@ -16,6 +16,9 @@ const FROZEN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A string is copied into sockets this many times before it is frozen. Replacing its pages costs about as much as one
 /// or two such copies.
 const COPIED_SENDS: u8 = 8;
+/// A string above this length is frozen sooner. Its copies do not fit in the CPU's cache, so they cost more per byte.
+const LONG_BYTES: usize = 1024 * 1024;
+const LONG_COPIED_SENDS: u8 = 2;
 
 static PAGER: OnceLock<Pager> = OnceLock::new();
 
@@ -48,9 +51,10 @@ pub fn install(pager: Pager) {
 impl Shared<Vec<u8>> {
     /// Counts a transmission of the string, and freezes it if it has been sent often enough.
     pub fn note_send(&self) {
+        let copied_sends = if self.len() > LONG_BYTES { LONG_COPIED_SENDS } else { COPIED_SENDS };
         if (FROZEN_BYTES_MIN..=FROZEN_BYTES_MAX).contains(&self.len())
             && PAGER.get().is_some()
-            && self.count_send() > COPIED_SENDS
+            && self.count_send() > copied_sends
         {
             self.freeze();
         }
