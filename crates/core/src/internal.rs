@@ -102,3 +102,12 @@ pub fn template_totals() -> (usize, usize) {
 pub fn with_line_feeds(text: &[u8]) -> Vec<u8> {
     crate::base::text::with_line_feeds(text)
 }
+
+/// An empty set, encoded and sized to suit `members`.
+pub fn new_set_for(
+    members: &[&[u8]],
+    limits: crate::types::set::SetLimits,
+    seed: crate::base::hash::HashSeed,
+) -> crate::storage::NewValue<'static> {
+    crate::types::set::new_value_for(members, limits, seed)
+}

@@ -87,6 +87,11 @@ impl<S: Segment> Directory<S> {
         self.len
     }
 
+    #[inline]
+    pub(super) fn has_one_segment(&self) -> bool {
+        matches!(self.root, Child::Segment(_))
+    }
+
     /// The segment that covers `hash`.
     #[inline]
     pub fn segment(&self, hash: u64) -> &S {

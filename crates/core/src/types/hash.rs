@@ -228,6 +228,16 @@ pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: Limits, seed: Has
     }
 }
 
+/// Like `reserve`, for alternating names and values. A new hash with a long name or value is allocated at its final size.
+pub(super) fn reserve_pairs(entry: &mut EntryMut<'_>, words: &[&[u8]], limits: Limits, seed: HashSeed) {
+    let has_long_word = words.iter().any(|word| word.len() > limits.bytes);
+    if has_long_word && HashRef::of(entry.read()).is_some_and(HashRef::is_empty) {
+        let dict = Dict::sized_for(words.chunks_exact(2).map(|pair| (pair[0], pair[1])), seed);
+        entry.replace_value(Type::Hash, NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
+    }
+    reserve(entry, words.len() / 2, limits, seed);
+}
+
 /// Sets a field. True if it is new.
 #[inline]
 pub fn set(entry: &mut EntryMut<'_>, name: &[u8], value: &[u8], ttl: FieldTtl, limits: Limits, seed: HashSeed) -> bool {
@@ -441,7 +451,7 @@ pub fn with_value<'p>(
     let is_short = pairs.clone().all(|(name, value)| name.len().max(value.len()) <= limits.bytes);
     let bytes: usize = pairs.clone().map(|(name, value)| name.len() + value.len()).sum();
     if count > limits.entries || !is_short || bytes >= PACKED_BYTES_MAX / 2 {
-        let mut dict = Dict::new(seed);
+        let mut dict = Dict::sized_for(pairs.clone(), seed);
         for (name, value) in pairs {
             dict.insert(name, value, None);
         }

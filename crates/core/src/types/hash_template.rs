@@ -73,7 +73,9 @@ impl TemplateRange {
             return 1;
         }
         let was_dict = entry.encoding() == Encoding::Dict;
-        hash::reserve(entry, pairs.len() / 2, limits, seed);
+        if !was_dict && pairs.len() > 2 {
+            hash::reserve_pairs(entry, pairs, limits, seed);
+        }
         let mut created = 0;
         for pair in pairs.chunks_exact(2) {
             created += usize::from(hash::set(entry, pair[0], pair[1], FieldTtl::Clear, limits, seed));

@@ -116,6 +116,16 @@ pub fn new_value(first: &[u8], count: usize, limits: SetLimits, seed: HashSeed) 
     NewValue::Object(Encoding::Dict, Box::new(Object::Dict(Dict::new(seed))))
 }
 
+/// Like `new_value`, for these members. A set of long members is allocated at its final size.
+pub(crate) fn new_value_for(members: &[&[u8]], limits: SetLimits, seed: HashSeed) -> NewValue<'static> {
+    let first = members.first().copied().unwrap_or_default();
+    if first.len() <= limits.packed.bytes || parse_canonical(first).is_some() {
+        return new_value(first, members.len(), limits, seed);
+    }
+    let dict = Dict::sized_for(members.iter().map(|&member| (member, &b""[..])), seed);
+    NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict)))
+}
+
 /// Converts the set to a `Dict` in advance if `count` members would exceed the small encodings' limits.
 pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: SetLimits, seed: HashSeed) {
     let is_over = match entry.encoding() {

@@ -13,7 +13,7 @@ use super::mover::{Mover, NodePlace};
 use super::zset::score_tree::ScoreTree;
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
-use segment::{DEPTH_MAX, DictSegment, Upsert};
+use segment::{DEPTH_MAX, DictSegment, Role, Upsert};
 
 pub use entry::FieldRef;
 
@@ -45,6 +45,11 @@ impl Dict {
     /// Creates an empty dictionary that hashes its fields with `seed`.
     pub fn new(seed: HashSeed) -> Dict {
         Dict { directory: Directory::new(DictSegment::new()), seed, due: None }
+    }
+
+    /// Creates an empty dictionary whose first segment takes these fields and values without a reallocation.
+    pub(crate) fn sized_for<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>, seed: HashSeed) -> Dict {
+        Dict { directory: Directory::new(DictSegment::sized_for(pairs)), seed, due: None }
     }
 
     /// Number of fields.
@@ -88,9 +93,9 @@ impl Dict {
     pub fn insert(&mut self, field: &[u8], value: &[u8], expire_at: Option<i64>) -> bool {
         let hash = self.seed.hash(field);
         let expire_at = expire_at.map(|at| at.max(EXPIRY_MIN));
-        let mut deepest = false;
+        let mut role = if self.directory.has_one_segment() { Role::Only } else { Role::Ordinary };
         loop {
-            match self.directory.segment_mut(hash).upsert(hash, field, value, expire_at, deepest) {
+            match self.directory.segment_mut(hash).upsert_as(role, hash, FieldRef { field, value, expire_at }) {
                 Upsert::Added => {
                     self.directory.adjust(hash, 1);
                     self.move_due(hash, None, expire_at);
@@ -100,7 +105,7 @@ impl Dict {
                     self.move_due(hash, old, expire_at);
                     return false;
                 }
-                Upsert::Full => deepest = !self.split(hash),
+                Upsert::Full => role = if self.split(hash) { Role::Ordinary } else { Role::Deepest },
             }
         }
     }
@@ -489,6 +494,38 @@ mod tests {
         run(1, steps, 1 << 20, false);
         run(2, steps, 1 << 13, true);
         run(3, steps / 10, 50, true);
+    }
+
+    #[test]
+    fn a_dictionary_of_one_segment_grows_without_slack() {
+        let members: Vec<[u8; 80]> = (0..40).map(|n| [n; 80]).collect();
+        let mut dict = Dict::new(HashSeed::new(1));
+        for (index, member) in members.iter().enumerate() {
+            dict.insert(member, b"", None);
+            let mut fitted = dict.clone();
+            fitted.shrink_to_fit();
+            assert_eq!(dict.memory_bytes(), fitted.memory_bytes());
+            let pairs = members[..=index].iter().map(|member| (&member[..], &b""[..]));
+            assert_eq!(Dict::sized_for(pairs, HashSeed::new(1)).memory_bytes(), fitted.memory_bytes());
+        }
+    }
+
+    #[test]
+    fn long_inline_values_survive_replacement_expiry_and_splits() {
+        let mut rng = Rng::new(2);
+        for fields in 1..if cfg!(miri) { 4 } else { 100 } {
+            let mut dict = Dict::new(HashSeed::new(fields));
+            let mut model = Model::new();
+            for step in 0..200 {
+                let field = vec![rng.below(fields) as u8];
+                let value = vec![step; rng.below(1200) as usize];
+                let at = (rng.below(3) == 0).then_some(i64::from(step));
+                dict.insert(&field, &value, None);
+                dict.set_expire(&field, at);
+                model.insert(field, (value, at));
+                assert_same(&dict, &model);
+            }
+        }
     }
 
     #[test]

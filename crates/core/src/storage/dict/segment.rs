@@ -28,11 +28,17 @@ pub const ENTRIES_MAX: usize = 64;
 /// The maximum combined length of a field and its value that are stored inline in a segment.
 pub const INLINE_MAX: usize = 512;
 
+/// A dictionary's only segment also stores entries of up to this length inline, which saves two allocations each.
+const ONLY_INLINE_MAX: usize = 1024;
+/// Such entries fill the segment up to this many bytes. The rest stays free for short entries and pointers.
+const ONLY_INLINE_BYTES_MAX: usize = 3072;
+
 const BYTES_MAX: usize = 4096 - 8;
 /// The minimum number of slots. Tags are read sixteen bytes at a time, and with this many slots the last read stays
 /// within the offsets that follow the tags.
 const SLOTS_MIN: usize = 6;
-/// The spare capacity of a new allocation, in quarters of its content.
+/// The spare capacity of a new allocation, in quarters of its content. Compared with an eighth, a quarter takes 9 % more
+/// memory but makes inserts into a large dictionary a third faster, since reallocation dominates them.
 const SLACK: usize = 1;
 const NO_SLACK: usize = 0;
 const _: () = assert!(ENTRIES_MAX >= SLOTS_MIN && BYTES_MAX < u16::MAX as usize);
@@ -46,6 +52,33 @@ pub enum Upsert {
     Replaced(Option<i64>),
     /// Nothing was stored: the segment must be split first.
     Full,
+}
+
+/// A segment's position in its dictionary, which determines how it grows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The segment holds the whole dictionary. Most such dictionaries stay small, so it grows without slack.
+    Only,
+    Ordinary,
+    /// The segment has the maximum depth. It cannot be split, so it accepts more entries than usual.
+    Deepest,
+}
+
+impl Role {
+    fn slack(self) -> usize {
+        if self == Role::Only { NO_SLACK } else { SLACK }
+    }
+
+    /// Whether an entry of `len` bytes is stored out of line, beside other entries of `used_bytes`.
+    #[inline(always)]
+    fn is_large(self, len: usize, used_bytes: usize) -> bool {
+        match self {
+            Role::Deepest => true,
+            _ if len <= INLINE_MAX => false,
+            Role::Ordinary => true,
+            Role::Only => len > ONLY_INLINE_MAX || used_bytes + len > ONLY_INLINE_BYTES_MAX,
+        }
+    }
 }
 
 /// The packed entries; see the module documentation.
@@ -98,11 +131,27 @@ impl Segment for DictSegment {
 impl DictSegment {
     /// A segment without entries.
     pub fn new() -> DictSegment {
-        DictSegment::with_capacity(0, 0)
+        DictSegment::with_capacity(0, 0, SLACK)
     }
 
-    fn with_capacity(count: usize, entries_bytes: usize) -> DictSegment {
-        let (capacity, slots) = shape_for(count, entries_bytes, SLACK);
+    /// An empty segment with the capacity for as many of these fields and values as a dictionary's only segment holds.
+    pub(super) fn sized_for<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> DictSegment {
+        let mut count = 0;
+        let mut entries_bytes = 0;
+        for (field, value) in pairs.take(ENTRIES_MAX) {
+            let is_large = Role::Only.is_large(field.len() + value.len(), entries_bytes);
+            let bytes = Parts { field, value, expire_at: None, is_large }.bytes();
+            if HEAD + 3 * (count + 1) + entries_bytes + bytes > BYTES_MAX {
+                break;
+            }
+            count += 1;
+            entries_bytes += bytes;
+        }
+        DictSegment::with_capacity(count, entries_bytes, NO_SLACK)
+    }
+
+    fn with_capacity(count: usize, entries_bytes: usize, slack: usize) -> DictSegment {
+        let (capacity, slots) = shape_for(count, entries_bytes, slack);
         let mut segment = DictSegment { block: Block::zeroed(capacity) };
         set_slots(segment.block.bytes_mut(), slots);
         segment
@@ -166,20 +215,28 @@ impl DictSegment {
     /// Inserts the field, or replaces its value and expiry. `deepest` is true if the segment has the maximum depth. It
     /// then cannot be split, so it accepts more entries than usual.
     pub fn upsert(&mut self, hash: u64, field: &[u8], value: &[u8], expire_at: Option<i64>, deepest: bool) -> Upsert {
-        let is_large = deepest || field.len() + value.len() > INLINE_MAX;
-        let new = Parts { field, value, expire_at, is_large };
-        let new_bytes = new.bytes();
+        let role = if deepest { Role::Deepest } else { Role::Ordinary };
+        self.upsert_as(role, hash, FieldRef { field, value, expire_at })
+    }
+
+    /// Like `upsert`, for a segment in any role.
+    pub(super) fn upsert_as(&mut self, role: Role, hash: u64, entry: FieldRef<'_>) -> Upsert {
+        let FieldRef { field, value, expire_at } = entry;
+        let deepest = role == Role::Deepest;
         let found = self.find(hash, field);
         let view = self.view();
         let count = view.count();
         let end = view.end();
+        let old_bytes = found.map_or(0, |index| view.entry_bytes(index).len());
+        let is_large = role.is_large(field.len() + value.len(), end - old_bytes);
+        let new = Parts { field, value, expire_at, is_large };
+        let new_bytes = new.bytes();
         if let Some(index) = found {
             let old = view.entry(index).expire_at;
-            let old_bytes = view.entry_bytes(index).len();
             if count > 1 && !deepest && HEAD + 3 * count + end - old_bytes + new_bytes > BYTES_MAX {
                 return Upsert::Full;
             }
-            self.replace(index, &new);
+            self.replace(index, &new, role.slack());
             return Upsert::Replaced(old);
         }
         if !deepest && (count >= ENTRIES_MAX || (count > 0 && HEAD + 3 * (count + 1) + end + new_bytes > BYTES_MAX)) {
@@ -187,7 +244,7 @@ impl DictSegment {
         }
         // This fails only with a broken hash function: thousands of fields would have to collide in 48 keyed bits.
         assert!(end + new_bytes <= usize::from(u16::MAX), "too many fields of one hash");
-        self.reserve(1, new_bytes);
+        self.reserve(1, new_bytes, role.slack());
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
         let offsets = view.offsets_at();
@@ -222,7 +279,7 @@ impl DictSegment {
         }
         let field = entry.field.to_vec();
         let value = entry.value.to_vec();
-        self.replace(index, &Parts { field: &field, value: &value, expire_at, is_large: false });
+        self.replace(index, &Parts { field: &field, value: &value, expire_at, is_large: false }, SLACK);
         true
     }
 
@@ -275,7 +332,7 @@ impl DictSegment {
             counts[usize::from(side)] += 1;
             sizes[usize::from(side)] += view.entry_range(index).len();
         }
-        let mut halves = [0, 1].map(|side: usize| DictSegment::with_capacity(counts[side], sizes[side]));
+        let mut halves = [0, 1].map(|side: usize| DictSegment::with_capacity(counts[side], sizes[side], SLACK));
         for (index, &side) in sides.iter().enumerate() {
             halves[usize::from(side)].push_packed(view.bytes[HEAD + index], view.entry_bytes(index));
         }
@@ -288,7 +345,7 @@ impl DictSegment {
     pub fn absorb(&mut self, mut other: DictSegment) {
         other.block.bytes_mut();
         let view = other.view();
-        self.reserve(view.count(), view.end());
+        self.reserve(view.count(), view.end(), SLACK);
         for index in 0..view.count() {
             self.push_packed(view.bytes[HEAD + index], view.entry_bytes(index));
         }
@@ -325,12 +382,12 @@ impl DictSegment {
         set_large(bytes, large + usize::from(entry[0] & 3 == KIND_LARGE));
     }
 
-    fn replace(&mut self, index: usize, new: &Parts<'_>) {
+    fn replace(&mut self, index: usize, new: &Parts<'_>, slack: usize) {
         let old_bytes = self.view().entry_range(index).len();
         let new_bytes = new.bytes();
         self.release_large(index);
         if new_bytes != old_bytes {
-            self.reserve(0, new_bytes.saturating_sub(old_bytes));
+            self.reserve(0, new_bytes.saturating_sub(old_bytes), slack);
             resize_entry(self.block.bytes_mut(), index, old_bytes, new_bytes);
         }
         let range = self.view().entry_range(index);
@@ -359,11 +416,11 @@ impl DictSegment {
         }
     }
 
-    fn reserve(&mut self, more_entries: usize, more_bytes: usize) {
+    fn reserve(&mut self, more_entries: usize, more_bytes: usize, slack: usize) {
         let view = self.view();
         let has_slots = view.count() + more_entries <= view.slots();
         if !has_slots || view.entries_at() + view.end() + more_bytes > view.bytes.len() {
-            self.rebuild(more_entries, more_bytes, SLACK);
+            self.rebuild(more_entries, more_bytes, slack);
         }
     }
 
@@ -432,8 +489,7 @@ impl Default for DictSegment {
     }
 }
 
-/// The byte capacity and slot count for the given entries, with 25 % slack, rounded up to a size class. Compared with
-/// 12.5 % slack, this takes 9 % more memory but makes inserts a third faster, since reallocation dominates them.
+/// The byte capacity and slot count for the given entries and `slack`, rounded up to a size class.
 fn shape_for(count: usize, entries_bytes: usize, slack: usize) -> (usize, usize) {
     let slots_min = count.max(SLOTS_MIN);
     let needed = HEAD + 3 * slots_min + entries_bytes;

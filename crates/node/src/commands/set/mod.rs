@@ -319,7 +319,7 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
         set::reserve(&mut entry, members.len(), limits, seed);
         return Ok(fill(&mut entry));
     }
-    let value = set::new_value(members[0], members.len(), limits, seed);
+    let value = russet_core::internal::new_set_for(members, limits, seed);
     Ok(fill(&mut cx.db.add_key(key, Type::Set, value, None)))
 }
 
