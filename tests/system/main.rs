@@ -3,6 +3,7 @@
 mod audit_log;
 mod cluster;
 mod cluster_tool;
+mod connections;
 mod copies;
 mod deploy;
 mod dev_scripts;

@@ -13,6 +13,14 @@ const SPARE_LINKS: usize = 4;
 /// Where possible, the open-file limit is raised by this many descriptors more than needed, for outbound links that are
 /// opened later.
 const HEADROOM: u64 = 1024;
+/// The kernel's table takes eight bytes per descriptor.
+const PREALLOCATED_MAX: u64 = 1 << 17;
+
+/// Sizes the kernel's table for `count` descriptors. Call it before any thread starts: in a process with threads, Linux
+/// blocks for tens of milliseconds each time that the table doubles.
+pub(super) fn preallocate(count: u64) {
+    sys::grow_descriptor_table(count.min(PREALLOCATED_MAX) as libc::c_int);
+}
 
 /// Is there a descriptor for another client while `links` links are open?
 pub(super) fn admits_client(server: &Server, links: usize, has_priority: bool) -> bool {

@@ -566,6 +566,7 @@ fn register_signal(
 fn adjust_open_files(config: &mut Config) {
     let wanted = u64::from(config.maxclients) + RESERVED_FILES;
     let limit = sys::raise_open_files(wanted);
+    super::descriptors::preallocate(wanted.min(limit));
     if limit < wanted {
         let old = config.maxclients;
         config.maxclients = limit.saturating_sub(RESERVED_FILES).max(1) as u32;

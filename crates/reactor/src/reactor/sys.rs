@@ -43,6 +43,17 @@ pub fn raise_open_files(wanted: u64) -> u64 {
     raise_nofile(wanted as libc::rlim_t) as u64
 }
 
+/// Makes the kernel enlarge the process's table of descriptors to `count` entries. A failure is ignored.
+pub(super) fn grow_descriptor_table(count: libc::c_int) {
+    // SAFETY: the duplicate is a new descriptor that nothing else owns.
+    unsafe {
+        let duplicate = libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, count - 1);
+        if duplicate >= 0 {
+            libc::close(duplicate);
+        }
+    }
+}
+
 fn raise_nofile(wanted: libc::rlim_t) -> libc::rlim_t {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a live rlimit.

@@ -45,6 +45,7 @@ impl MainLoop {
                     is_behind = deadline_us.is_some();
                     break;
                 }
+                self.departed.close_one();
                 match listener.accept() {
                     Ok(stream) => self.add_connection(stream),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,

@@ -454,6 +454,7 @@ impl MainLoop {
         // An error is ignored, because closing the socket deregisters it in any case.
         let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.detach(id);
+        self.departed.close(connection);
     }
 }
 

@@ -5,6 +5,7 @@ mod accept;
 mod bus_auth;
 mod clients;
 pub(super) mod connection;
+mod departed;
 mod handshakes;
 pub(super) mod http;
 mod io_threads;
@@ -48,6 +49,7 @@ use super::supervisor::Supervisor;
 use super::sys;
 use super::tls;
 use connection::Connection;
+use departed::Departed;
 use io_threads::IoThreads;
 use links::{FIRST_LINK, Links};
 use listener::Listener;
@@ -83,6 +85,7 @@ pub(super) struct MainLoop {
     poll: Poll,
     clock: Clock,
     connections: Vec<Option<Connection>>,
+    departed: Departed,
     changes: Rc<RefCell<Changes>>,
     /// The TLS configuration for new connections of clients, if TLS is in use.
     tls: Option<Arc<ServerConfig>>,
@@ -152,6 +155,7 @@ impl MainLoop {
             poll,
             clock,
             connections: Vec::new(),
+            departed: Departed::default(),
             changes,
             tls: None,
             tls_client: None,
@@ -224,6 +228,7 @@ impl MainLoop {
             let must_continue = has_input
                 || !self.unread.is_empty()
                 || self.unaccepted
+                || !self.departed.is_empty()
                 || !self.handshakes.ready.is_empty()
                 || self.has_links_to_read();
             let wait = if must_continue { 0 } else { self.node.sleep_us(now.mono) };
@@ -300,6 +305,10 @@ impl MainLoop {
             }
         }
         self.resume_reading();
+        if !self.departed.is_empty() {
+            self.departed.close_slice(crate::time_share::stretch(&self.node.server));
+            phases.end("accept");
+        }
         // Accept new connections only after established clients have been served.
         if accepts {
             self.accept(start.mono.0);

@@ -18,6 +18,7 @@ use crate::base::hash::KeyHasher;
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::net::SHUTDOWN_WRITES_MAX;
 use crate::reactor::net::connection::{Connection, ReadEnd};
+use crate::reactor::net::departed::Departed;
 use crate::reactor::net::handshakes::ReadyHandshakes;
 use crate::resp::output::Detached;
 use crate::server::ClientIndex;
@@ -52,6 +53,7 @@ pub(super) struct Worker {
     free: VecDeque<Box<Inbound>>,
     gathering_since: Option<Instant>,
     activity: Activity,
+    departed: Departed,
     reports: Vec<(Address, Report)>,
     progress: Progress,
     /// Does the main thread wait for `progress`?
@@ -98,6 +100,7 @@ impl Worker {
             free: (0..INBOUND_BATCHES).map(inbound).collect(),
             gathering_since: None,
             activity: Activity::new(Instant::now()),
+            departed: Departed::default(),
             reports: Vec::new(),
             progress: Progress::default(),
             is_progress_awaited: false,
@@ -113,7 +116,11 @@ impl Worker {
         let mut events = Events::with_capacity(256);
         loop {
             let can_read = (!self.readable.queue.is_empty() || !self.reports.is_empty()) && !self.free.is_empty();
-            let has_work = can_read || !self.handshakes.is_empty() || !self.writable.is_empty() || self.gather();
+            let has_work = can_read
+                || !self.handshakes.is_empty()
+                || !self.writable.is_empty()
+                || !self.departed.is_empty()
+                || self.gather();
             if !has_work {
                 alloc::publish_thread();
             }
@@ -169,6 +176,7 @@ impl Worker {
         self.write_unsent();
         self.read_batch();
         self.readable.publish();
+        self.departed.close_slice(1);
         // Run one handshake step at a time, and none while requests are waiting in an unsent batch.
         if self.gathering_since.is_none()
             && let Some(address) = self.handshakes.pop()
@@ -223,6 +231,7 @@ impl Worker {
                     let removed = self.remove(address);
                     if let Some(mut connection) = removed {
                         connection.send_close_notify();
+                        self.departed.close(connection);
                     }
                 }
             }
@@ -254,6 +263,7 @@ impl Worker {
     }
 
     fn adopt(&mut self, address: Address, mut connection: Connection) {
+        self.departed.close_one();
         let index = address.index;
         let registered =
             self.poll.registry().register(connection.socket.source(), Token(index.as_usize()), Interest::READABLE);

@@ -1,0 +1,43 @@
+//! The sockets of clients that have disconnected. Closing a socket costs several times as much as removing its client,
+//! so they are closed in slices, and no request waits behind thousands of them.
+
+use std::collections::VecDeque;
+
+use super::connection::{Connection, Socket};
+
+/// The number of sockets that an ordinary turn closes.
+const CLOSED_PER_TURN: usize = 8;
+
+/// Sockets that no poll watches and no client owns. Each new connection closes one, so the clients and this queue
+/// together never use more descriptors than the clients did at their peak.
+#[derive(Default)]
+pub(super) struct Departed(VecDeque<Socket>);
+
+impl Departed {
+    /// Closes a deregistered connection: later if its peer has closed already, otherwise now.
+    pub(super) fn close(&mut self, connection: Connection) {
+        // A reset is evidence for a replica, and must precede the next reply to any client.
+        if connection.ended && !connection.resets_on_close {
+            self.0.push_back(connection.socket);
+        }
+    }
+
+    /// Frees a descriptor for a new connection.
+    pub(super) fn close_one(&mut self) {
+        self.0.pop_front();
+        if self.0.is_empty() {
+            self.0.shrink_to(CLOSED_PER_TURN);
+        }
+    }
+
+    /// Closes one turn's share of the sockets. `stretch` is the factor of `time_share::stretch`.
+    pub(super) fn close_slice(&mut self, stretch: u64) {
+        for _ in 0..self.0.len().min(CLOSED_PER_TURN * stretch as usize) {
+            self.close_one();
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
