@@ -18,8 +18,9 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use super::Seed;
-use super::manifest::{self, Entry, Manifest};
-use super::rdb_file::{self, RdbFile};
+use super::backup_schedule::{self, Schedule};
+use super::manifest::{self, Entry, Manifest, shard_files};
+use super::rdb_file::RdbFile;
 use crate::admin::address::Address;
 use crate::admin::connection::Connection;
 use crate::admin::survey::{Node, Survey};
@@ -38,26 +39,76 @@ pub(in crate::cli) struct Arguments {
     pub(super) seed: Seed,
     /// The directory to create; an existing backup is never overwritten
     dir: PathBuf,
+    #[command(flatten)]
+    schedule: backup_schedule::Arguments,
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
-    let dir = arguments.dir.as_path();
     let survey = survey(session, seed).await?;
     survey.owners().try_for_each(Node::require_reachable)?;
     if survey.owners().count() == 0 {
         bail!("{seed} has not joined a cluster");
     }
+    match Schedule::new(&arguments.schedule, &arguments.dir, &survey) {
+        Some(schedule) => write_scheduled(session, survey, &schedule).await,
+        None => write(session, survey, &arguments.dir).await,
+    }
+}
+
+/// Writes a dated backup, and then deletes those that the schedule no longer keeps.
+async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Schedule<'_>) -> Result<Outcome> {
+    if session.options.dry_run {
+        let mut steps = plan(&survey, &schedule.next_path());
+        let has_keys = survey.owners().any(|node| node.info.key_count() > 0);
+        let obsolete = schedule.list()?.obsolete_after(has_keys);
+        steps.extend(obsolete.iter().map(|path| format!("delete {}", path.display())));
+        if let Some(dry_run) = session.options.confirm(&steps)? {
+            return Ok(dry_run);
+        }
+    }
+    let _lock = schedule.lock()?;
+    let earlier = schedule.list()?;
+    for path in &earlier.interrupted {
+        backup_schedule::delete(path)?;
+    }
+    let dir = schedule.begin(&earlier).await?;
+    let mut outcome = match write(session, survey, &dir).await {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            // If this fails too, the next run deletes the directory.
+            let _ = backup_schedule::delete(&dir);
+            return Err(error);
+        }
+    };
+    // The new directory must survive a power failure that the deletions survive.
+    sync(&dir.join(".."))?;
+    let mut deleted = Vec::new();
+    for path in earlier.obsolete_after(backup_schedule::holds_keys(&dir)?) {
+        let hint = format!("The new backup in {} is complete.", dir.display());
+        backup_schedule::delete(&path).map_err(|error| error.with_hint(&hint))?;
+        outcome.text += &format!("\nDeleted {}.", path.display());
+        deleted.push(path.display().to_string());
+    }
+    Ok(outcome.with("directory", dir.display().to_string()).with("deleted", deleted))
+}
+
+fn plan(survey: &Survey, dir: &Path) -> Vec<String> {
+    let step = |node: &Node| {
+        format!("save {} from {} in {}", counted(node.info.key_count(), "key"), node.address, dir.display())
+    };
+    survey.owners().map(step).collect()
+}
+
+/// Writes and verifies one backup.
+async fn write(session: &Session<'_>, survey: Survey, dir: &Path) -> Result<Outcome> {
     let complete = dir.join(manifest::NAME);
     let partial = dir.join(manifest::PARTIAL_NAME);
     if complete.exists() || (dir.exists() && !partial.exists() && !shard_files(dir)?.is_empty()) {
         bail!("{} already contains a backup; choose another directory", dir.display());
     }
-    let step = |node: &Node| {
-        format!("save {} from {} in {}", counted(node.info.key_count(), "key"), node.address, dir.display())
-    };
     if session.options.dry_run
-        && let Some(dry_run) = session.options.confirm(&survey.owners().map(step).collect::<Vec<_>>())?
+        && let Some(dry_run) = session.options.confirm(&plan(&survey, dir))?
     {
         return Ok(dry_run);
     }
@@ -98,10 +149,6 @@ async fn survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
         Some(survey) => Ok(survey),
         None => session.survey(seed).await,
     }
-}
-
-fn shard_files(dir: &Path) -> Result<Vec<PathBuf>> {
-    Ok(rdb_file::list(dir)?.into_iter().filter(|path| manifest::is_shard_file(path)).collect())
 }
 
 fn sync(path: &Path) -> Result<()> {

@@ -3,11 +3,12 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use russet_reactor::internal::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+use super::rdb_file;
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
@@ -80,6 +81,10 @@ pub(super) fn is_shard_file(path: &Path) -> bool {
     let number =
         || path.file_name()?.to_str()?.strip_prefix("russet-shard-")?.strip_suffix(".rdb")?.parse::<usize>().ok();
     number().is_some()
+}
+
+pub(super) fn shard_files(dir: &Path) -> Result<Vec<PathBuf>> {
+    Ok(rdb_file::list(dir)?.into_iter().filter(|path| is_shard_file(path)).collect())
 }
 
 pub(super) fn sha256(path: &Path) -> Result<String> {

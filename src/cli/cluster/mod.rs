@@ -3,6 +3,7 @@
 
 mod add_node;
 mod backup;
+mod backup_schedule;
 mod balance;
 mod call;
 mod check;

@@ -1,6 +1,7 @@
 //! `russet cluster` and the other subcommands, against real processes.
 
 mod backup;
+mod backup_schedule;
 mod chained_replica;
 mod client;
 mod compression;

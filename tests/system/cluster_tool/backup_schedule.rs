@@ -1,0 +1,115 @@
+//! Dated backups, their deletion, and the systemd unit that writes them.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::harness::{Lab, RUSSET, expect, kill, wait_until};
+
+fn standalone() -> Lab {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    lab.ok("ping @0 --wait 60");
+    lab.call::<()>(0, "SET key kept");
+    lab
+}
+
+/// Returns the new backup's directory.
+fn back_up(lab: &Lab, arguments: &str) -> PathBuf {
+    lab.dir.join(lab.json(&format!("cluster backup @0 {arguments}"))["directory"].as_str().expect("a directory"))
+}
+
+fn listed(lab: &Lab) -> Vec<PathBuf> {
+    let entries = fs::read_dir(lab.dir.join("all")).expect("a directory");
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_dir()).collect();
+    paths.sort();
+    paths
+}
+
+#[test]
+fn the_newest_backups_and_the_newest_with_keys_are_kept() {
+    let mut lab = standalone();
+    let full = [(); 3].map(|()| back_up(&lab, "all --keep 2"));
+    let plan = lab.ok("cluster backup @0 all --keep 2 --dry-run");
+    assert!(plan.contains(&format!("delete all/{}", full[1].file_name().expect("a name").display())), "{plan}");
+    assert_eq!(listed(&lab), full[1..]);
+
+    lab.restart(0..1);
+    lab.ok("ping @0 --wait 60");
+    assert_eq!(lab.call::<u64>(0, "DBSIZE"), 0);
+    let empty = [(); 3].map(|()| back_up(&lab, "all --keep 2"));
+    assert_eq!(listed(&lab), [&full[2..], &empty[1..]].concat());
+
+    lab.ok(&format!("cluster restore @0 {} --yes", full[2].display()));
+    assert_eq!(lab.call::<String>(0, "GET key"), "kept");
+    let newest = back_up(&lab, "all --keep 1");
+    assert_eq!(listed(&lab), [newest]);
+}
+
+#[test]
+fn only_this_schedules_backups_of_this_cluster_are_deleted() {
+    let lab = Lab::cluster(3, 0, "");
+    let other = Lab::cluster(3, 0, "");
+    lab.fill(10, "value");
+    let of_other_cluster = back_up(&other, &format!("{}/all --keep 1", lab.dir.display()));
+    let weekly = back_up(&lab, "all --keep 1 --schedule weekly");
+    let manual = lab.dir.join("all/backup-2001-01-01T000000Z");
+    lab.ok(&format!("cluster backup @0 {}", manual.display()));
+    let renamed = lab.dir.join("all/before-the-upgrade");
+    fs::rename(back_up(&lab, "all --keep 1"), &renamed).expect("a rename");
+    let damaged = back_up(&lab, "all --keep 1");
+    fs::write(damaged.join("russet-shard-002.rdb"), "").expect("a file");
+    let annotated = back_up(&lab, "all --keep 1");
+    fs::write(annotated.join("notes.txt"), "").expect("a file");
+
+    lab.ok("cluster backup @1 all --keep 1");
+    for kept in [of_other_cluster, weekly, manual, renamed, damaged] {
+        assert!(kept.join("manifest.json").exists(), "{}", kept.display());
+    }
+    assert!(annotated.join("notes.txt").exists());
+    assert_eq!(fs::read_dir(annotated).expect("a directory").count(), 1);
+}
+
+#[test]
+fn a_failed_or_killed_backup_deletes_nothing() {
+    let lab = standalone();
+    let first = back_up(&lab, "all --keep 1");
+    lab.call::<()>(0, "ACL SETUSER default -sync");
+    lab.fails("cluster backup @0 all --keep 1", "NOPERM");
+    assert_eq!(listed(&lab), std::slice::from_ref(&first));
+    for invalid in ["--keep 0", "--keep 1 --schedule ../up", "--schedule daily"] {
+        expect(&mut lab.tool(&format!("cluster backup @0 all {invalid}")), 2, "error");
+    }
+
+    lab.call::<()>(0, "ACL SETUSER default +sync");
+    lab.call::<()>(0, "CONFIG SET rdb-key-save-delay 100000000");
+    let tool = lab.spawn("cluster backup @0 all --keep 1");
+    wait_until(|| listed(&lab).iter().any(|dir| dir.join("manifest.json.partial").exists()));
+    kill(tool);
+    lab.call::<()>(0, "CONFIG SET rdb-key-save-delay 0");
+    let second = back_up(&lab, "all --keep 2");
+    assert_eq!(listed(&lab), [first, second]);
+}
+
+#[test]
+fn a_backup_of_the_systemd_unit_can_be_restored() {
+    let lab = standalone();
+    lab.call::<()>(0, "CONFIG SET requirepass secret");
+    fs::write(lab.dir.join("russet.conf"), "requirepass secret").expect("a file");
+    let unit = include_str!("../../../deploy/packaging/russet-backup.service");
+    let values = |prefix| unit.lines().filter_map(move |line| line.strip_prefix(prefix));
+    let mut command = values("ExecStart=/usr/bin/russet ").next().expect("a command").to_owned();
+    for (name, value) in values("Environment=").filter_map(|assignment| assignment.split_once('=')) {
+        command = command.replace(&format!("${{{name}}}"), value);
+    }
+    let writable = format!("/var/lib/{}", values("StateDirectory=").next().expect("a directory"));
+    for (installed, local) in [("127.0.0.1:6379", "@0"), ("/etc/russet/", ""), (&writable, "all")] {
+        assert!(command.contains(installed), "{command}");
+        command = command.replace(installed, local);
+    }
+    lab.ok(&command);
+
+    let target = standalone();
+    target.call::<()>(0, "FLUSHALL");
+    target.ok(&format!("cluster restore @0 {} --yes", listed(&lab)[0].display()));
+    assert_eq!(target.call::<String>(0, "GET key"), "kept");
+}
