@@ -169,6 +169,7 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     for invalid in [
         "shards=2",
         "mode=ring",
+        "backup.keep=0",
         "auth.users.app.rules=+get",
         "mode=sentinel,proxy.enabled=true",
         "proxy.service.type=Open",
@@ -179,18 +180,18 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     let variants = [
         "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b",
         "mode=sentinel,auth.users.a.password=b,auth.users.a.rules=+get,commonAnnotations.a=b,priorityClassName=high",
-        "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1",
+        "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1,backup.enabled=true",
         // The nulls are absent after `helm upgrade --reuse-values`.
         "autoJoin=false,auth.password=a \"quoted\" password,config=timeout 100,commonLabels.a=b,podLabels.c=d,\
          enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null,proxy=null,\
-         shrink=null,serviceMesh=null,spreadMasters=null,failbackWindowSeconds=null",
+         backup=null,shrink=null,serviceMesh=null,spreadMasters=null,failbackWindowSeconds=null",
     ];
     let files = [0, 1, 2, 3].map(|index| dir.join(format!("{index}.yaml")));
     for (values, file) in variants.into_iter().zip(&files) {
         stdout_of(&mut helm("lint --strict", values));
         std::fs::write(file, stdout_of(&mut helm("template", values))).expect("the rendered chart");
     }
-    check_schemas(&files, 8 + 11 + 6 + 10);
+    check_schemas(&files, 8 + 11 + 8 + 10);
     let all = resources(&files[3..]);
     let immutable = &all["StatefulSet"]["spec"];
     let selector = json!({ "app.kubernetes.io/name": "russet", "app.kubernetes.io/instance": "release-name" });

@@ -98,6 +98,22 @@ persistence:
   # Empty selects the default class, and "-" none.
   storageClass: ""
 
+backup:
+  # A CronJob writes dated backups to the volume NAME-backups, which `helm uninstall` keeps.
+  enabled: false
+  schedule: "0 3 * * *"
+  keep: 7
+  # Allow keep + 2 times the data of all masters.
+  size: 32Gi
+  # Empty selects the default class, and "-" none.
+  storageClass: ""
+  # A PersistentVolumeClaim to use instead.
+  existingClaim: ""
+  # A backup that takes longer is aborted, so that the next one can start.
+  timeoutSeconds: 21600
+  # Replaces 100m of CPU and 256Mi of memory. The tool needs up to three times the memory of the largest key.
+  resources: {}
+
 networkPolicy:
   # Admit only the nodes to the bus port.
   enabled: true

@@ -86,6 +86,10 @@ class Pod:
         paths = {volume["name"]: self.dir / "volumes" / volume["name"] for volume in self.spec["volumes"]}
         for claim in self.owner["spec"].get("volumeClaimTemplates", []):
             paths[claim["metadata"]["name"]] = WORK / "claims" / self.name
+        for volume in self.spec["volumes"]:
+            if claim := volume.get("persistentVolumeClaim"):
+                assert find(self.resources, "PersistentVolumeClaim", claim["claimName"])
+                paths[volume["name"]] = WORK / "claims" / claim["claimName"]
         for path in paths.values():
             path.mkdir(parents=True, exist_ok=True)
             path.chmod(0o777)

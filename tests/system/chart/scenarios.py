@@ -1,13 +1,14 @@
 """Operates the Helm chart through one scenario: scenarios.py PROGRAM SCENARIO. deploy.rs runs it."""
 
+import copy
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-from kubelet import WORK, find, machines, set_up_machine
+from kubelet import WORK, Pod, find, machines, publish, set_up_machine
 from monitoring import has_result, start_prometheus
-from release import APPLICATION, HookError, Release, wait_until
+from release import APPLICATION, TIMEOUT_SECONDS, HookError, Release, wait_until
 
 TLS = {"existingSecret": "tls"}
 KEYS = [f"shop:{number}" for number in range(50)]
@@ -23,6 +24,28 @@ def restart_as_if_restored(release: Release, file: str) -> None:
     release.reconcile()
 
 
+def back_up_and_restore(release: Release, endpoint: str) -> None:
+    """Runs the CronJob twice, deletes all keys, and restores them. The Service leads to the pod `endpoint`."""
+    release.upgrade(backup={"enabled": True, "keep": 1})
+    publish("cache.default.svc", release.pods[endpoint].ip)
+    job = copy.deepcopy(find(release.resources, "CronJob", "cache-backup")["spec"]["jobTemplate"])
+
+    def run_job() -> None:
+        assert Pod(release.resources, job, "cache-backup").processes[0].wait(TIMEOUT_SECONDS) == 0
+
+    run_job()
+    run_job()
+    (backup,) = WORK.glob("claims/cache-backups/backup-*")
+    masters = [client for client in map(release.admin, release.pods) if client.role()[0] == "master"]
+    keys = [set(master.keys()) for master in masters]
+    assert all(keys)
+    for master in masters:
+        master.flushall()
+    job["spec"]["template"]["spec"]["containers"][0]["env"].append({"name": "RESTORE", "value": backup.name})
+    run_job()
+    assert [set(master.keys()) for master in masters] == keys
+
+
 def standalone() -> None:
     release = Release(mode="standalone")
     client = redis.Redis(release.pods["cache-0"].host, **APPLICATION)
@@ -31,6 +54,7 @@ def standalone() -> None:
     release.pods.pop("cache-0").terminate()
     release.reconcile()
     assert release.admin("cache-0").get("shop:a") == "kept"
+    back_up_and_restore(release, "cache-0")
 
 
 def sentinel() -> None:
@@ -61,6 +85,9 @@ def sentinel() -> None:
     release.reconcile()
     wait_until(lambda: is_settled("cache-1"))
     wait_until(lambda: has_result('ALERTS{alertname="RussetDown",alertstate="firing",instance="cache-0"}'))
+
+    print("A backup and a restore find the current master.")
+    back_up_and_restore(release, sentinels[0])
 
     print("The roles survive a restart of everything, in which a sentinel loses its volume.")
     for pod in release.pods.values():
@@ -108,6 +135,10 @@ def cluster() -> None:
         return sum(release.admin(master).dbsize() for master, _ in shards())
 
     wait_until(lambda: application().mset_nonatomic(dict.fromkeys(KEYS, "kept")))
+
+    print("The CronJob's backup can be restored.")
+    assert key_count() == len(KEYS)
+    back_up_and_restore(release, "cache-0")
 
     print("Most masters lose their volumes at once.")
     release.destroy(*[master for master, _ in shards()[:2]])
