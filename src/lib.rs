@@ -1,21 +1,38 @@
-//! Russet, a cache server for the Redis protocol. ARCHITECTURE.md is the map of its crates.
+//! Russet, a cache server for the Redis protocol, as a library.
 //!
-//! This crate contains only the command line (`cli`), and re-exports the modules of the crates in `crates/`. `main`,
-//! the integration tests, the benchmarks and the fuzz targets call it.
+//! The entry point is [`reactor::start::run`], which runs a server in the calling process until it shuts down:
 //!
-//! The library is the paths under `russet::`. Each is a promise to users, which `scripts/check-api` enforces. A module
-//! that is not named here, such as a crate's `internal` or `prelude`, is not part of the library.
+//! ```no_run
+//! use russet::config::file::Role;
+//!
+//! fn main() -> std::process::ExitCode {
+//!     let arguments = ["--port", "7000", "--maxmemory", "1gb"].map(Into::into);
+//!     russet::reactor::start::run("russet", &arguments, Role::Server, "")
+//! }
+//! ```
+//!
+//! [`cli::main`] runs the whole command line instead. The manual's page `docs/library.md` shows how a test starts its
+//! own server.
+//!
+//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Every path under `russet::`, hidden
+//! or not, keeps working in later releases, which `scripts/check-api` enforces. The `russet-*` crates make no such
+//! promise.
 #![forbid(unsafe_code)]
 
 pub mod cli;
 mod released;
 
-pub use released::{
-    base, config, dispatch, keyspace, persistence, reactor, replication, scripting, server, service, storage, types,
-};
+#[doc(hidden)]
+pub use released::{base, dispatch, keyspace, persistence, replication, scripting, server, service, storage, types};
+pub use released::{config, reactor};
 use russet_admin::admin;
+#[doc(hidden)]
 pub use russet_core::{resp, spec};
+#[doc(hidden)]
 pub use russet_node::{commands, node};
+#[doc(hidden)]
 pub use russet_protocols::{cluster, sentinel};
+#[doc(hidden)]
 pub use russet_search::search;
+#[doc(hidden)]
 pub use russet_server::{acl, pubsub, tracking};
