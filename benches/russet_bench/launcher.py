@@ -26,6 +26,8 @@ class Program:
     name: str
     path: str
     preload: str | None = None
+    # False for a second build of Russet, which has a column but no part in the ratios.
+    is_rival: bool = True
 
 
 class LoadError(BenchError):

@@ -34,6 +34,13 @@ def add_binary(parser: ArgumentParser) -> None:
     parser.add_argument("--binary", type=program, default=RELEASE_BUILD, help=f"default: {RELEASE_BUILD.path}")
 
 
+def add_builds(parser: ArgumentParser) -> None:
+    parser.add_argument("--program", help="a Russet executable to use instead of building one")
+    parser.add_argument(
+        "--also", type=program, metavar="NAME=PROGRAM", help="a second build of Russet, which the ratios ignore"
+    )
+
+
 def add_pin(parser: ArgumentParser) -> None:
     parser.add_argument("--pin", action="store_true", help="pin the server to one core and the load to another")
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from .launcher import Server
+from .memcached import Memcached
 from .report import Metric, Sample
 
 
@@ -27,7 +28,7 @@ def main_thread_cpu_seconds(server: Server) -> float:
     return int(Path(f"/proc/{server.process.pid}/schedstat").read_text().split()[0]) / 1e9
 
 
-def cpu_seconds(server: Server) -> float:
+def cpu_seconds(server: Server | Memcached) -> float:
     """User and system time of all threads."""
     # The clock ID that clock_getcpuclockid(3) returns on Linux. /proc/PID/stat only counts ticks of 10 ms.
     return time.clock_gettime(~server.process.pid << 3 | 2)
@@ -43,6 +44,10 @@ def evicted_keys(server: Server) -> int:
 
 def resident_bytes(server: Server) -> int:
     return _proc_bytes(server.process.pid, "status", "VmRSS:")
+
+
+def anonymous_bytes(server: Server | Memcached) -> int:
+    return _proc_bytes(server.process.pid, "smaps_rollup", "Anonymous:")
 
 
 def peak_resident_bytes(server: Server) -> int:

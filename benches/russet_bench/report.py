@@ -87,11 +87,14 @@ class Report:
                 legend += " it is omitted where the ranges overlap."
             names.append("ratio")
             for row, (metric, columns) in zip(rows, self._rows.items(), strict=True):
-                row.append((paired_comparison if self._is_paired else comparison)(metric, columns))
+                row.append((paired_comparison if self._is_paired else comparison)(metric, self._compared(columns)))
         table = [["measurement", *names], ["---"] * (len(names) + 1), *rows]
         origin = f"Measured with `{_command()}` on {datetime.date.today()}, at commit {self._commit}, on {_hardware()}."
         paragraphs = [_wrap(self._method), _wrap(f"{origin} {legend}")]
         return "\n\n".join([f"## {self._title}", *paragraphs, "".join(f"| {' | '.join(row)} |\n" for row in table)])
+
+    def _compared(self, columns: list[list[float]]) -> list[list[float]]:
+        return [values for program, values in zip(self._programs, columns, strict=True) if program.is_rival]
 
     def _cell(self, metric: Metric, values: Sequence[float]) -> str:
         if not values:
@@ -115,7 +118,8 @@ class Report:
                 if values:
                     yield result(metric, program.name, values)
             if self._is_paired and len(columns) > 1:
-                yield result(Metric(metric.label, unit="ratio"), "paired ratio", _paired_ratios(metric, columns))
+                ratios = _paired_ratios(metric, self._compared(columns))
+                yield result(Metric(metric.label, unit="ratio"), "paired ratio", ratios)
 
 
 def comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:

@@ -62,3 +62,10 @@ class RecordTest(unittest.TestCase):
     def test_a_paired_report_records_its_ratios(self) -> None:
         self.publish("values --record", {TIME: [[1, 6, 9], [2, 8, 10]]}, is_paired=True)
         self.assertEqual(results.read(self.path)[-1][2:7], ("paired ratio", "0.75", "0.50", "0.90", "ratio"))
+
+    def test_a_second_build_has_no_part_in_the_ratio(self) -> None:
+        programs = [Program("a", "a"), Program("also", "b", is_rival=False), Program("rival", "c")]
+        report = Report("Title", programs, 5, is_paired=True)
+        for column, value in [*enumerate((2, 1, 4))] * 5:
+            report.add(column, {TIME: value})
+        self.assertIn("| 0.50 (0.50 to 0.50) |", str(report))

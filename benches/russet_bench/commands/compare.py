@@ -77,6 +77,12 @@ def build() -> str:
     return str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tuned/russet")
 
 
+def builds_and_rivals(args: Namespace) -> list[Program]:
+    """The builds of `options.add_builds`, and the newest Redis and Valkey."""
+    second = [replace(args.also, is_rival=False)] if args.also else []
+    return [Program("Russet", args.program or build()), *second, *reference_servers(include_older=False)]
+
+
 def reference_servers(*, include_older: bool) -> list[Program]:
     lines = subprocess.check_output([ROOT / "scripts/reference-servers"], text=True).splitlines()
     programs = [identify(line.partition("=")[2]) for line in lines]

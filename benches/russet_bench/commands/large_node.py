@@ -18,7 +18,7 @@ from ..client import HOST, Request
 from ..launcher import IMMEDIATE_SYNC, Program, Server, free_port, launch, wait_until
 from ..paced_writer import paced_writes
 from ..report import Metric, Report, Sample, labelled
-from .compare import build, reference_servers
+from .compare import builds_and_rivals
 
 TTL_SECONDS = 86_400
 WRITES_PER_BATCH, BATCH_SECONDS = 25, 0.005
@@ -119,11 +119,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--gigabytes", type=options.scale, default=1.0, help="maxmemory (default: %(default)s)")
     parser.add_argument("--value", type=options.at_least(1), default=200, help="bytes (default: %(default)s)")
     parser.add_argument("--steps", type=options.subset_of(STEPS), default=list(STEPS), help=f"of {','.join(STEPS)}")
-    parser.add_argument("--program", help="a Russet executable to use instead of building one")
+    options.add_builds(parser)
 
 
 def run(args: Namespace) -> None:
-    programs = [Program("Russet", args.program or build()), *reference_servers(include_older=False)]
+    programs = builds_and_rivals(args)
     report = Report(__doc__, programs, args.rounds, is_paired=True)
     case = f"{args.gigabytes:g} GB of {args.value:,} B"
     with ExitStack() as stack:

@@ -19,7 +19,7 @@ from .. import BenchError, cluster, options, probes
 from ..launcher import IMMEDIATE_SYNC, LOAD_CORE, Program, Server, free_port, launch, pinned_to, wait_until
 from ..pinger import pinging
 from ..report import Metric, Report, Sample, labelled
-from .compare import build, reference_servers
+from .compare import builds_and_rivals
 
 MAXMEMORY = 100 << 20
 # More than any server needs for a key beside its value, so that the keys that GET reads fit in every one.
@@ -68,11 +68,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     options.add_rounds(parser, default=7)
     parser.add_argument("--cases", type=options.subset_of(CASES), default=CASES, help=f"of {','.join(CASES)}")
     parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for the numbers of requests")
-    parser.add_argument("--program", help="a Russet executable to use instead of building one")
+    options.add_builds(parser)
 
 
 def run(args: Namespace) -> None:
-    programs = [Program("Russet", args.program or build()), *reference_servers(include_older=False)]
+    programs = builds_and_rivals(args)
     report = Report(__doc__, programs, args.rounds, is_paired=True)
     for case in args.cases:
         start, rows = plan(case, args.scale)
