@@ -83,3 +83,24 @@ fn a_replica_without_idempotency_gets_the_other_writes_of_a_transaction() {
     }
     assert_eq!(copy.ask_inline("GET order"), "1");
 }
+
+#[test]
+fn a_session_or_a_set_of_tags_needs_as_much_memory_as_after_a_reload() {
+    let server = Server::start(RUSSET, &["--enable-debug-command", "yes"]);
+    let mut conn = Conn::to(&server);
+    wait_until("it serves", || conn.ask_inline("PING") == "+PONG");
+    let mut keys = Vec::new();
+    for command in ["SADD", "HSET"] {
+        for distinct in (2..=40).step_by(2) {
+            let words: String = (0..40).map(|number| format!(" {:080}", number % distinct)).collect();
+            let key = format!("{command}:{distinct}");
+            conn.ask_inline(&format!("{command} {key}{words}"));
+            assert_eq!(conn.ask_inline(&format!("OBJECT ENCODING {key}")), "hashtable");
+            keys.push(key);
+        }
+    }
+    let sizes = |conn: &mut Conn| keys.iter().map(|key| conn.ask_inline(&format!("MEMORY USAGE {key}"))).collect();
+    let written: Vec<String> = sizes(&mut conn);
+    assert_eq!(conn.ask_inline("DEBUG RELOAD"), "+OK");
+    assert_eq!(written, sizes(&mut conn));
+}

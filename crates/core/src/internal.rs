@@ -111,3 +111,8 @@ pub fn new_set_for(
 ) -> crate::storage::NewValue<'static> {
     crate::types::set::new_value_for(members, limits, seed)
 }
+
+/// Frees the capacity that `new_set_for` has allocated for duplicates.
+pub fn shrink_set(entry: &mut crate::storage::EntryMut<'_>) {
+    crate::types::hash::shrink_to_fit(entry);
+}

@@ -228,14 +228,20 @@ pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: Limits, seed: Has
     }
 }
 
-/// Like `reserve`, for alternating names and values. A new hash with a long name or value is allocated at its final size.
-pub(super) fn reserve_pairs(entry: &mut EntryMut<'_>, words: &[&[u8]], limits: Limits, seed: HashSeed) {
+/// Allocates an empty hash at its final size, if one of these alternating names and values is too long to be packed.
+pub(super) fn presize(entry: &mut EntryMut<'_>, words: &[&[u8]], limits: Limits, seed: HashSeed) {
     let has_long_word = words.iter().any(|word| word.len() > limits.bytes);
     if has_long_word && HashRef::of(entry.read()).is_some_and(HashRef::is_empty) {
         let dict = Dict::sized_for(words.chunks_exact(2).map(|pair| (pair[0], pair[1])), seed);
         entry.replace_value(Type::Hash, NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
     }
-    reserve(entry, words.len() / 2, limits, seed);
+}
+
+/// Frees the spare capacity of a large hash or set, as when it was sized for elements that turned out to be duplicates.
+pub(crate) fn shrink_to_fit(entry: &mut EntryMut<'_>) {
+    if let Some(Object::Dict(dict)) = entry.object_mut() {
+        dict.shrink_to_fit();
+    }
 }
 
 /// Sets a field. True if it is new.

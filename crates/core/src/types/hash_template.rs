@@ -74,8 +74,9 @@ impl TemplateRange {
         }
         let was_dict = entry.encoding() == Encoding::Dict;
         if !was_dict && pairs.len() > 2 {
-            hash::reserve_pairs(entry, pairs, limits, seed);
+            hash::presize(entry, pairs, limits, seed);
         }
+        hash::reserve(entry, pairs.len() / 2, limits, seed);
         let mut created = 0;
         for pair in pairs.chunks_exact(2) {
             created += usize::from(hash::set(entry, pair[0], pair[1], FieldTtl::Clear, limits, seed));
@@ -83,6 +84,9 @@ impl TemplateRange {
         if entry.encoding() != Encoding::Dict {
             self.convert_sorted(entry);
         } else if created > 0 || !was_dict {
+            if !was_dict && created < pairs.len() / 2 {
+                hash::shrink_to_fit(entry);
+            }
             self.convert(entry, seed);
         }
         created

@@ -511,21 +511,16 @@ mod tests {
     }
 
     #[test]
-    fn long_inline_values_survive_replacement_expiry_and_splits() {
-        let mut rng = Rng::new(2);
-        for fields in 1..if cfg!(miri) { 4 } else { 100 } {
-            let mut dict = Dict::new(HashSeed::new(fields));
-            let mut model = Model::new();
-            for step in 0..200 {
-                let field = vec![rng.below(fields) as u8];
-                let value = vec![step; rng.below(1200) as usize];
-                let at = (rng.below(3) == 0).then_some(i64::from(step));
-                dict.insert(&field, &value, None);
-                dict.set_expire(&field, at);
-                model.insert(field, (value, at));
-                assert_same(&dict, &model);
+    fn a_segment_shrinks_with_its_values() {
+        let mut dict = Dict::new(HashSeed::new(1));
+        for value in [&[7; 500][..], b"x"] {
+            for field in 0..6 {
+                dict.insert(&[field], value, None);
+                dict.check_invariants();
             }
         }
+        assert!(dict.memory_bytes() < 300);
+        assert!(dict.iter().all(|entry| entry.value == b"x"));
     }
 
     #[test]

@@ -28,11 +28,6 @@ pub const ENTRIES_MAX: usize = 64;
 /// The maximum combined length of a field and its value that are stored inline in a segment.
 pub const INLINE_MAX: usize = 512;
 
-/// A dictionary's only segment also stores entries of up to this length inline, which saves two allocations each.
-const ONLY_INLINE_MAX: usize = 1024;
-/// Such entries fill the segment up to this many bytes. The rest stays free for short entries and pointers.
-const ONLY_INLINE_BYTES_MAX: usize = 3072;
-
 const BYTES_MAX: usize = 4096 - 8;
 /// The minimum number of slots. Tags are read sixteen bytes at a time, and with this many slots the last read stays
 /// within the offsets that follow the tags.
@@ -41,6 +36,10 @@ const SLOTS_MIN: usize = 6;
 /// memory but makes inserts into a large dictionary a third faster, since reallocation dominates them.
 const SLACK: usize = 1;
 const NO_SLACK: usize = 0;
+/// The spare capacity that a segment keeps after a removal, and after a replacement. A value that was shortened is
+/// likely to grow again.
+const REMOVED_SLACK_MAX: usize = 2;
+const REPLACED_SLACK_MAX: usize = 8;
 const _: () = assert!(ENTRIES_MAX >= SLOTS_MIN && BYTES_MAX < u16::MAX as usize);
 
 /// What `DictSegment::upsert` did.
@@ -67,17 +66,6 @@ pub(super) enum Role {
 impl Role {
     fn slack(self) -> usize {
         if self == Role::Only { NO_SLACK } else { SLACK }
-    }
-
-    /// Whether an entry of `len` bytes is stored out of line, beside other entries of `used_bytes`.
-    #[inline(always)]
-    fn is_large(self, len: usize, used_bytes: usize) -> bool {
-        match self {
-            Role::Deepest => true,
-            _ if len <= INLINE_MAX => false,
-            Role::Ordinary => true,
-            Role::Only => len > ONLY_INLINE_MAX || used_bytes + len > ONLY_INLINE_BYTES_MAX,
-        }
     }
 }
 
@@ -139,7 +127,7 @@ impl DictSegment {
         let mut count = 0;
         let mut entries_bytes = 0;
         for (field, value) in pairs.take(ENTRIES_MAX) {
-            let is_large = Role::Only.is_large(field.len() + value.len(), entries_bytes);
+            let is_large = field.len() + value.len() > INLINE_MAX;
             let bytes = Parts { field, value, expire_at: None, is_large }.bytes();
             if HEAD + 3 * (count + 1) + entries_bytes + bytes > BYTES_MAX {
                 break;
@@ -223,16 +211,16 @@ impl DictSegment {
     pub(super) fn upsert_as(&mut self, role: Role, hash: u64, entry: FieldRef<'_>) -> Upsert {
         let FieldRef { field, value, expire_at } = entry;
         let deepest = role == Role::Deepest;
+        let is_large = deepest || field.len() + value.len() > INLINE_MAX;
+        let new = Parts { field, value, expire_at, is_large };
+        let new_bytes = new.bytes();
         let found = self.find(hash, field);
         let view = self.view();
         let count = view.count();
         let end = view.end();
-        let old_bytes = found.map_or(0, |index| view.entry_bytes(index).len());
-        let is_large = role.is_large(field.len() + value.len(), end - old_bytes);
-        let new = Parts { field, value, expire_at, is_large };
-        let new_bytes = new.bytes();
         if let Some(index) = found {
             let old = view.entry(index).expire_at;
+            let old_bytes = view.entry_bytes(index).len();
             if count > 1 && !deepest && HEAD + 3 * count + end - old_bytes + new_bytes > BYTES_MAX {
                 return Upsert::Full;
             }
@@ -310,9 +298,15 @@ impl DictSegment {
         bytes.copy_within(HEAD + index + 1..HEAD + count, HEAD + index);
         bytes.copy_within(offsets + 2 * (index + 1)..offsets + 2 * count, offsets + 2 * index);
         set_count(bytes, count - 1);
-        let view = View::of(bytes);
-        let needed = HEAD + 3 * (count - 1).max(SLOTS_MIN) + view.end();
-        if capacity_for(needed + needed / 2) < bytes.len() {
+        self.shrink_beyond(REMOVED_SLACK_MAX);
+    }
+
+    /// Reallocates the segment if its spare capacity exceeds this many quarters of its content.
+    #[inline]
+    fn shrink_beyond(&mut self, slack_max: usize) {
+        let view = self.view();
+        let needed = HEAD + 3 * view.count().max(SLOTS_MIN) + view.end();
+        if capacity_for(needed + needed * slack_max / 4) < view.bytes.len() {
             self.rebuild(0, 0, SLACK);
         }
     }
@@ -393,6 +387,9 @@ impl DictSegment {
         let range = self.view().entry_range(index);
         new.write(&mut self.block.bytes_mut()[range]);
         self.count_large(isize::from(new.is_large));
+        if new_bytes < old_bytes {
+            self.shrink_beyond(REPLACED_SLACK_MAX);
+        }
     }
 
     /// Releases the out-of-line data of the entry at `index`, and marks the entry as holding none.

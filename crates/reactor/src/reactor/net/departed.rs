@@ -8,8 +8,8 @@ use super::connection::{Connection, Socket};
 /// The number of sockets that an ordinary turn closes.
 const CLOSED_PER_TURN: usize = 8;
 
-/// Sockets that no poll watches and no client owns. Each new connection closes one, so the clients and this queue
-/// together never use more descriptors than the clients did at their peak.
+/// Sockets that no poll watches and no client owns. Each new connection closes one, so that the queue does not keep
+/// descriptors from new clients.
 #[derive(Default)]
 pub(super) struct Departed(VecDeque<Socket>);
 
