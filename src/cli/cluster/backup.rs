@@ -61,16 +61,21 @@ async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Sched
     if session.options.dry_run {
         let mut steps = plan(&survey, &schedule.next_path());
         let has_keys = survey.owners().any(|node| node.info.key_count() > 0);
-        let obsolete = schedule.list()?.obsolete_after(has_keys);
-        steps.extend(obsolete.iter().map(|path| format!("delete {}", path.display())));
+        let earlier = schedule.list()?;
+        let obsolete = earlier.obsolete_after(has_keys);
+        steps.extend(earlier.interrupted.iter().chain(&obsolete).map(|path| format!("delete {}", path.display())));
         if let Some(dry_run) = session.options.confirm(&steps)? {
             return Ok(dry_run);
         }
     }
-    let _lock = schedule.lock()?;
+    let _lock = schedule.lock(session.options.deadline()).await?;
     let earlier = schedule.list()?;
+    // A directory that cannot be deleted prevents neither the backup nor the other deletions.
+    let mut failures = Vec::new();
     for path in &earlier.interrupted {
-        backup_schedule::delete(path)?;
+        if let Err(error) = backup_schedule::delete(path) {
+            failures.push(error.message);
+        }
     }
     let dir = schedule.begin(&earlier).await?;
     let mut outcome = match write(session, survey, &dir).await {
@@ -85,10 +90,15 @@ async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Sched
     sync(&dir.join(".."))?;
     let mut deleted = Vec::new();
     for path in earlier.obsolete_after(backup_schedule::holds_keys(&dir)?) {
-        let hint = format!("The new backup in {} is complete.", dir.display());
-        backup_schedule::delete(&path).map_err(|error| error.with_hint(&hint))?;
+        if let Err(error) = backup_schedule::delete(&path) {
+            failures.push(error.message);
+            continue;
+        }
         outcome.text += &format!("\nDeleted {}.", path.display());
         deleted.push(path.display().to_string());
+    }
+    if !failures.is_empty() {
+        bail!("the backup in {} is complete, but older ones cannot be deleted: {}", dir.display(), failures.join("; "));
     }
     Ok(outcome.with("directory", dir.display().to_string()).with("deleted", deleted))
 }

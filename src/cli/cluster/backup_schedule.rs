@@ -4,7 +4,7 @@
 //! this cluster is ever deleted.
 
 use std::cmp::Reverse;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::num::NonZeroUsize;
 use std::os::unix::fs::DirBuilderExt;
@@ -20,6 +20,7 @@ use super::manifest;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::output::{PathContext, counted, note};
+use crate::cli::session::Deadline;
 
 const LABEL_NAME: &str = "schedule.json";
 const NAME_BYTES_MAX: usize = 64;
@@ -52,7 +53,7 @@ struct Label {
     directory: String,
     schedule: String,
     sources: Vec<String>,
-    /// Orders the backups, also if the clock was wrong.
+    /// Orders the backups. It is the Unix time, or higher if the clock has been set back.
     sequence: u64,
 }
 
@@ -83,15 +84,19 @@ impl<'a> Schedule<'a> {
     }
 
     /// Creates the schedule's directory, and waits for any other run of the schedule. The result holds the lock.
-    pub(super) fn lock(&self) -> Result<File> {
+    pub(super) async fn lock(&self, mut deadline: Deadline) -> Result<File> {
         DirBuilder::new().recursive(true).mode(0o700).create(self.dir).at(self.dir)?;
         let path = self.dir.join(format!(".{}.lock", self.name));
         let file = File::options().append(true).create(true).open(&path).at(&path)?;
-        if file.try_lock().is_err() {
-            note(&format!("Waiting for the lock on {}", path.display()));
-            file.lock().at(&path)?;
+        loop {
+            match file.try_lock() {
+                Ok(()) => return Ok(file),
+                Err(TryLockError::WouldBlock) => {
+                    deadline.pause(&format!("another backup holds {}", path.display())).await?
+                }
+                Err(TryLockError::Error(error)) => return Err(error).at(&path),
+            }
         }
-        Ok(file)
     }
 
     /// Finds this schedule's backups of this cluster, and warns of those that it will never delete.
@@ -141,11 +146,12 @@ impl<'a> Schedule<'a> {
             dir = self.next_path();
         }
         DirBuilder::new().mode(0o700).create(&dir).at(&dir)?;
+        let successor = earlier.complete.first().map_or(0, |newest| newest.sequence.saturating_add(1));
         let label = json!(Label {
             directory: dir.file_name().unwrap_or_default().display().to_string(),
             schedule: self.name.to_owned(),
             sources: self.sources.clone(),
-            sequence: earlier.complete.first().map_or(1, |newest| newest.sequence.saturating_add(1)),
+            sequence: successor.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()),
         });
         let path = dir.join(LABEL_NAME);
         let written = File::create_new(&path).and_then(|mut file| {
@@ -178,11 +184,19 @@ impl<'a> Schedule<'a> {
 }
 
 impl Backups {
-    /// The backups to delete once a new one is complete, oldest first. The newest backup that holds keys always stays.
+    /// The backups to delete once a new one is complete, oldest first. The newest intact backup with keys always stays.
     pub(super) fn obsolete_after(&self, new_has_keys: bool) -> Vec<PathBuf> {
-        let spared = if new_has_keys { None } else { self.complete.iter().position(|backup| backup.has_keys) };
+        let can_restore_keys = |backup: &Backup| backup.has_keys && has_valid_checksums(&backup.path);
+        let spared = if new_has_keys { None } else { self.complete.iter().position(can_restore_keys) };
+        // Newer backups with keys stay too, because their verification may have failed only for now.
+        let is_spared =
+            |index: usize, backup: &Backup| !new_has_keys && backup.has_keys && spared.is_none_or(|last| index <= last);
         let surplus = self.complete.iter().enumerate().skip(self.keep.get() - 1);
-        surplus.rev().filter(|(index, _)| Some(*index) != spared).map(|(_, backup)| backup.path.clone()).collect()
+        surplus
+            .rev()
+            .filter(|&(index, backup)| !is_spared(index, backup))
+            .map(|(_, backup)| backup.path.clone())
+            .collect()
     }
 }
 
@@ -218,6 +232,11 @@ pub(super) fn delete(dir: &Path) -> Result<()> {
         }
         result => result.at(dir),
     }
+}
+
+fn has_valid_checksums(dir: &Path) -> bool {
+    let Ok(files) = manifest::read(&dir.join(manifest::NAME)) else { return false };
+    files.iter().all(|(entry, _)| manifest::sha256(&dir.join(&entry.name)).is_ok_and(|sum| sum == entry.sha256))
 }
 
 fn is_interrupted(dir: &Path) -> Result<bool> {

@@ -91,6 +91,32 @@ fn a_failed_or_killed_backup_deletes_nothing() {
 }
 
 #[test]
+fn an_undeletable_backup_prevents_no_later_backup_or_deletion() {
+    let lab = standalone();
+    let stuck = back_up(&lab, "all --keep 1");
+    fs::create_dir(stuck.join("russet-shard-009.rdb")).expect("a directory");
+    lab.fails("cluster backup @0 all --keep 1", "is complete");
+    let before = listed(&lab);
+    lab.fails("cluster backup @0 all --keep 1", "is complete");
+    let after = listed(&lab);
+    assert_eq!(after.len(), 2);
+    assert!(after[1] > before[1]);
+}
+
+#[test]
+fn a_corrupt_backup_does_not_displace_the_last_intact_one() {
+    let lab = standalone();
+    let [intact, corrupt] = [(); 2].map(|()| back_up(&lab, "all --keep 2"));
+    let path = corrupt.join("russet-shard-001.rdb");
+    let mut bytes = fs::read(&path).expect("a file");
+    bytes[20] ^= 1;
+    fs::write(path, bytes).expect("a file");
+    lab.call::<()>(0, "FLUSHALL");
+    let empty = back_up(&lab, "all --keep 2");
+    assert_eq!(listed(&lab), [intact, corrupt, empty]);
+}
+
+#[test]
 fn a_backup_of_the_systemd_unit_can_be_restored() {
     let lab = standalone();
     lab.call::<()>(0, "CONFIG SET requirepass secret");
