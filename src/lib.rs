@@ -14,9 +14,9 @@
 //! [`cli::main`] runs the whole command line instead. The manual's page `docs/library.md` shows how a test starts its
 //! own server.
 //!
-//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Every path under `russet::`, hidden
-//! or not, keeps working in later releases, which `scripts/check-api` enforces. The `russet-*` crates make no such
-//! promise.
+//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Hidden or not,
+//! the paths under `russet::` keep working in later releases, which `scripts/check-api` enforces. The `russet-*` crates
+//! make no such promise.
 #![forbid(unsafe_code)]
 
 pub mod cli;

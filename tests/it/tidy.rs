@@ -188,7 +188,9 @@ fn services_import_only_lower_services() {
 #[test]
 fn only_released_files_know_of_earlier_releases() {
     let is_released = |name: &str| name.ends_with("/released.rs");
-    forbid(&["doc(hidden)"], is_released, "aliases belong in a file named released.rs");
+    // The library's root hides whole internal modules.
+    let may_hide = |name: &str| is_released(name) || name == "src/lib.rs";
+    forbid(&["doc(hidden)"], may_hide, "aliases belong in a file named released.rs");
     let lossy = ["config.maxmemory_policy", "config().maxmemory_policy", "config.rdma_bind", "type_()"];
     forbid(&lossy, is_released, "use `Settings::maxmemory_policy` and `value_type`, which know the later variants");
 }

@@ -84,7 +84,7 @@ impl<'a> Schedule<'a> {
     }
 
     /// Creates the schedule's directory, and waits for any other run of the schedule. The result holds the lock.
-    pub(super) async fn lock(&self, mut deadline: Deadline) -> Result<File> {
+    pub(super) async fn lock(&self, deadline: Deadline) -> Result<File> {
         DirBuilder::new().recursive(true).mode(0o700).create(self.dir).at(self.dir)?;
         let path = self.dir.join(format!(".{}.lock", self.name));
         let file = File::options().append(true).create(true).open(&path).at(&path)?;
