@@ -65,6 +65,21 @@ class Units(unittest.TestCase):
         run(f"apt-get install -y ./russet.deb; systemctl start {UNITS}")
         self.assert_state_is_kept()
 
+    def test_a_backup_of_the_timer_can_be_restored(self) -> None:
+        overrides = Path("/run/systemd/system/russet-backup.timer.d")
+        backups = Path("/var/lib/russet-backups")
+        self.addCleanup(run, f"rm -rf {overrides} {backups}")
+        overrides.mkdir()
+        (overrides / "now.conf").write_text(
+            "[Timer]\nOnCalendar=\nOnActiveSec=1\nRandomizedDelaySec=0\nAccuracySec=1\n"
+        )
+        run("systemctl daemon-reload; systemctl start russet-backup.timer")
+        wait_for("the backup", lambda: any(backups.glob("*/manifest.json")))
+        wait_for("the unit's success", lambda: unit_property("russet-backup", "ActiveState") == "inactive")
+        call(6379, "FLUSHALL")
+        run(f"russet cluster restore 127.0.0.1:6379 {backups}/backup-* --yes")
+        self.assert_state_is_kept()
+
     def assert_state_is_kept(self) -> None:
         for port in SERVERS.values():
             self.assertEqual(call(port, "GET", "key"), b"value")
