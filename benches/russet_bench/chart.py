@@ -25,6 +25,8 @@ def draw(rows: Sequence[results.Result]) -> str:
     for index, (case, title) in enumerate(PANELS.items()):
         x, y = 20 + index % 2 * 370, 60 + index // 2 * 105
         bars = [row for row in rows if (row.benchmark, row.case) == ("large-node", case) and row.unit != "ratio"]
+        # The chart shows only the build of the packages.
+        bars = [bar for bar in bars if bar.server != "release"]
         longest = max(float(bar.median) for bar in bars)
         lines.append(f'<text x="{x}" y="{y}" font-weight="bold">{title}</text>')
         for bar in bars:
