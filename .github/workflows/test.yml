@@ -66,7 +66,7 @@ jobs:
       - uses: actions/upload-pages-artifact@v4
         with:
           path: target/site
-          retention-days: 7
+          retention-days: 30
 
   dependencies:
     runs-on: ubuntu-24.04

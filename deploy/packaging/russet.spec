@@ -11,7 +11,7 @@ Version: %{russet_version}
 Release: 1
 Summary: Cache server for the Redis protocol
 License: MIT OR Apache-2.0
-Requires(pre): /usr/sbin/useradd
+Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
 # RPM 4.19 and later make a package require the owners of its files.
 Provides: user(russet) group(russet)
 
@@ -28,8 +28,9 @@ rm usr/share/doc/russet/copyright
 mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
 
 %pre
+getent group russet >/dev/null || groupadd --system russet
 if ! getent passwd russet >/dev/null; then
-  useradd --system --user-group --home-dir /var/lib/russet --no-create-home --shell /usr/sbin/nologin russet
+  useradd --system --gid russet --home-dir /var/lib/russet --no-create-home --shell /usr/sbin/nologin russet
 fi
 
 %post

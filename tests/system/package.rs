@@ -90,7 +90,7 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     run(Command::new("dpkg-deb").arg("-x").arg(package).arg(&installed));
     check_installed(&installed);
     let told = run(Command::new("dpkg-deb").args(["-f", package, "Package", "Version"]));
-    assert_eq!(told, format!("Package: russet\nVersion: {}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(told, format!("Package: russet\nVersion: {}\n", env!("CARGO_PKG_VERSION").replace('-', "~")));
     for script in ["postinst", "prerm"] {
         run(Command::new("sh").arg("-n").arg(format!("{ROOT}/deploy/packaging/{script}")));
     }
@@ -105,7 +105,7 @@ fn the_package_configures_without_its_configuration_file() {
     }
     // The current user stands in for the service's.
     let script = script.replace("-o russet -g russet", "").replace("russet:russet", "$(id -u)");
-    let script = format!("useradd() {{ :; }}\n{script}");
+    let script = format!("groupadd() {{ :; }}\nuseradd() {{ :; }}\n{script}");
     run(Command::new("sh").args(["-c", &script, "postinst", "configure"]).current_dir(&folder.0));
 }
 
