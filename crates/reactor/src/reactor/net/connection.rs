@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use mio::event::Source;
@@ -135,6 +135,15 @@ impl Socket {
         match self {
             Socket::Tls(stream) => stream.flush(),
             _ => Ok(()),
+        }
+    }
+
+    /// Frees any TLS session, and leaves the socket open.
+    pub(super) fn into_descriptor(self) -> OwnedFd {
+        match self {
+            Socket::Tcp(stream) => stream.into(),
+            Socket::Tls(stream) => stream.into_stream().into(),
+            Socket::Unix(stream) => stream.into(),
         }
     }
 

@@ -2,23 +2,26 @@
 //! so they are closed in slices, and no request waits behind thousands of them.
 
 use std::collections::VecDeque;
+use std::os::fd::OwnedFd;
 
-use super::connection::{Connection, Socket};
+use super::connection::Connection;
 
 /// The number of sockets that an ordinary turn closes.
 const CLOSED_PER_TURN: usize = 8;
 
 /// Sockets that no poll watches and no client owns. Each new connection closes one, so that the queue does not keep
 /// descriptors from new clients.
+///
+/// The queue holds no TLS sessions: without a client to account for them, they would count as data and evict keys.
 #[derive(Default)]
-pub(super) struct Departed(VecDeque<Socket>);
+pub(super) struct Departed(VecDeque<OwnedFd>);
 
 impl Departed {
     /// Closes a deregistered connection: later if its peer has closed already, otherwise now.
     pub(super) fn close(&mut self, connection: Connection) {
         // A reset is evidence for a replica, and must precede the next reply to any client.
         if connection.ended && !connection.resets_on_close {
-            self.0.push_back(connection.socket);
+            self.0.push_back(connection.socket.into_descriptor());
         }
     }
 

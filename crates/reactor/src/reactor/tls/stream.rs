@@ -66,6 +66,11 @@ impl TlsStream {
         &mut self.stream
     }
 
+    /// Frees the session, and returns its socket.
+    pub(crate) fn into_stream(self) -> TcpStream {
+        self.stream
+    }
+
     /// Is the handshake incomplete?
     pub fn is_handshaking(&self) -> bool {
         self.session.is_handshaking()
