@@ -38,13 +38,19 @@ impl Probe {
         Probe(ports.iter().copied().map(connect).collect())
     }
 
+    /// Measures the baseline.
+    pub(super) fn settle(&mut self) -> Footprint {
+        // The first minima can be too low. The first INFO allocates the state of the later ones, and a table that has
+        // grown is charged as working memory only when the server next shrinks its tables.
+        self.minima();
+        self.minima()
+    }
+
     /// Waits until no figure reaches a new minimum any more, and returns the minima. On a stalled machine they may be
     /// too high, which can hide a leak but fails no test.
     ///
     /// For a count, the last value is returned instead, because a link that reconnects lowers it only briefly.
-    pub(super) fn settle(&mut self) -> Footprint {
-        // The first INFO allocates the state of the later ones.
-        self.measure();
+    fn minima(&mut self) -> Footprint {
         let mut lowest = self.measure();
         let mut lowered_at = Instant::now();
         wait_for(TIMEOUT, || {
