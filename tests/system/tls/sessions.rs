@@ -1,4 +1,4 @@
-//! Session resumption, and the memory of the session cache.
+//! Session resumption, and the memory of sessions.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,8 @@ use rustls::{ClientConfig, HandshakeKind, version};
 
 use super::{Authority, Connection};
 use crate::info;
-use crate::server::Server;
+use crate::load::allowed;
+use crate::server::{Server, signal};
 use crate::wait::wait_until;
 
 fn connect(config: &Arc<ClientConfig>, server: &Server) -> Connection {
@@ -92,4 +93,31 @@ fn sessions_are_bounded_evict_nothing_and_expire_on_an_idle_server() {
     assert_eq!(field(&mut admin, "evicted_keys"), 0);
     assert!(field(&mut admin, "used_memory") < used + 3_000_000);
     wait_until("the sessions are freed", || field(&mut admin, "used_memory") < used + 600_000);
+}
+
+#[test]
+fn the_sessions_of_departed_clients_evict_nothing() {
+    let authority = Authority::new();
+    let server = authority.start(&["--maxmemory-policy", "allkeys-lru", "--tls-session-caching", "no"]);
+    let config = authority.client().with("server").config();
+    let mut admin = connect(&config, &server);
+    assert_eq!(admin.ask("SET key value"), "+OK");
+    let data = field(&mut admin, "used_memory") - field(&mut admin, "mem_not_counted_for_evict");
+    assert_eq!(admin.ask(&format!("CONFIG SET maxmemory {}", data + 1_000_000)), "+OK");
+    let mut clients = Vec::new();
+    for _ in 0..allowed(800) {
+        let mut client = connect(&config, &server);
+        assert_eq!(client.ask("PING"), "+PONG");
+        clients.push(client);
+    }
+
+    // The write arrives behind all departures, while their sockets wait to be closed.
+    let process_id = field(&mut admin, "process_id");
+    signal("STOP", process_id);
+    drop(clients);
+    admin.send(b"SET other value\r\n");
+    signal("CONT", process_id);
+    assert_eq!(admin.line().expect("a reply"), "+OK");
+    wait_until("the clients have left", || field(&mut admin, "connected_clients") == 1);
+    assert_eq!(field(&mut admin, "evicted_keys"), 0);
 }
