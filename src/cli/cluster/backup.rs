@@ -22,6 +22,7 @@ use super::backup_schedule::{self, Schedule};
 use super::manifest::{self, Entry, Manifest, shard_files};
 use super::rdb_file::RdbFile;
 use crate::admin::address::Address;
+use crate::admin::check::RESTORE_MARKER;
 use crate::admin::connection::Connection;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::{abbreviate, all_slots, common_slots};
@@ -43,6 +44,14 @@ pub(in crate::cli) struct Arguments {
     schedule: backup_schedule::Arguments,
 }
 
+/// What to do with the data of an incomplete restore.
+#[derive(Clone, Copy)]
+enum IncompleteRestore {
+    Warn,
+    /// Such data would displace a schedule's complete backups, including the one that is being restored.
+    Refuse,
+}
+
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
     let survey = survey(session, seed).await?;
@@ -52,7 +61,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     match Schedule::new(&arguments.schedule, &arguments.dir, &survey) {
         Some(schedule) => write_scheduled(session, survey, &schedule).await,
-        None => write(session, survey, &arguments.dir).await,
+        None => write(session, survey, &arguments.dir, IncompleteRestore::Warn).await,
     }
 }
 
@@ -78,7 +87,7 @@ async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Sched
         }
     }
     let dir = schedule.begin(&earlier).await?;
-    let mut outcome = match write(session, survey, &dir).await {
+    let mut outcome = match write(session, survey, &dir, IncompleteRestore::Refuse).await {
         Ok(outcome) => outcome,
         Err(error) => {
             // If this fails too, the next run deletes the directory.
@@ -111,7 +120,7 @@ fn plan(survey: &Survey, dir: &Path) -> Vec<String> {
 }
 
 /// Writes and verifies one backup.
-async fn write(session: &Session<'_>, survey: Survey, dir: &Path) -> Result<Outcome> {
+async fn write(session: &Session<'_>, survey: Survey, dir: &Path, on_restore: IncompleteRestore) -> Result<Outcome> {
     let complete = dir.join(manifest::NAME);
     let partial = dir.join(manifest::PARTIAL_NAME);
     if complete.exists() || (dir.exists() && !partial.exists() && !shard_files(dir)?.is_empty()) {
@@ -130,7 +139,7 @@ async fn write(session: &Session<'_>, survey: Survey, dir: &Path) -> Result<Outc
     let discard = || shard_files(dir)?.iter().try_for_each(|path| fs::remove_file(path).at(path));
     discard()?;
     let started_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let files = collect(session, survey, dir).await.map_err(|error| {
+    let files = collect(session, survey, dir, on_restore).await.map_err(|error| {
         // Deleting the partial backup frees space if the disk is full. If some files cannot be deleted, the partial
         // manifest stays and marks them as incomplete.
         let _ = discard().and_then(|()| fs::remove_file(&partial).at(&partial));
@@ -166,7 +175,12 @@ fn sync(path: &Path) -> Result<()> {
 }
 
 /// Fetches snapshots until they cover every slot.
-async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Result<Vec<Entry>> {
+async fn collect(
+    session: &Session<'_>,
+    mut survey: Survey,
+    dir: &Path,
+    on_restore: IncompleteRestore,
+) -> Result<Vec<Entry>> {
     let mut missing = all_slots();
     let mut files = Vec::new();
     let mut file_count = 0;
@@ -197,7 +211,7 @@ async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Resul
             let path = dir.join(&name);
             match result {
                 Ok(slots) if !slots.is_empty() => {
-                    let (entry, slots) = verify(&path, name, &slots, &node.address)?;
+                    let (entry, slots) = verify(&path, name, &slots, &node.address, on_restore)?;
                     missing = missing.without(&slots);
                     if !slots.is_empty() {
                         deadline = None;
@@ -321,13 +335,22 @@ async fn download(connection: &mut Connection, header: &str, path: &Path, progre
 
 /// Makes a file durable, and verifies that `restore` can decode it. Returns the file's manifest entry and the slots
 /// that the file holds.
-fn verify(path: &Path, name: String, slots: &SlotSet, source: &Address) -> Result<(Entry, SlotSet)> {
+fn verify(
+    path: &Path,
+    name: String,
+    slots: &SlotSet,
+    source: &Address,
+    on_restore: IncompleteRestore,
+) -> Result<(Entry, SlotSet)> {
     sync(path)?;
     let bytes = fs::metadata(path).at(path)?.len();
     let mut file = RdbFile::open(path, slots, &bar("verifying", bytes, BYTES))?;
     let mut keys = 0;
-    while file.next_key()?.is_some() {
+    while let Some((_, key)) = file.next_key()? {
         keys += 1;
+        if key.db.0 == 0 && key.entry.read().key() == RESTORE_MARKER.as_bytes() {
+            report_incomplete_restore(on_restore)?;
+        }
     }
     let slots = file.complete_slots().clone();
     Ok((
@@ -341,4 +364,15 @@ fn verify(path: &Path, name: String, slots: &SlotSet, source: &Address) -> Resul
         },
         slots,
     ))
+}
+
+fn report_incomplete_restore(on_restore: IncompleteRestore) -> Result<()> {
+    const CAUSE: &str = "a restore is running or was interrupted, so keys may be missing";
+    match on_restore {
+        IncompleteRestore::Warn => note(&format!("warning: {CAUSE}")),
+        IncompleteRestore::Refuse => {
+            bail!("{CAUSE}; complete it, or delete the key {RESTORE_MARKER} to accept the data")
+        }
+    }
+    Ok(())
 }

@@ -87,7 +87,9 @@ impl<'a> Schedule<'a> {
     pub(super) async fn lock(&self, deadline: Deadline) -> Result<File> {
         DirBuilder::new().recursive(true).mode(0o700).create(self.dir).at(self.dir)?;
         let path = self.dir.join(format!(".{}.lock", self.name));
-        let file = File::options().append(true).create(true).open(&path).at(&path)?;
+        let opened = File::options().append(true).create(true).open(&path);
+        // A trial run by root may have created the file. Only network file systems need write access for a lock.
+        let file = opened.or_else(|error| File::open(&path).map_err(|_| error)).at(&path)?;
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(file),

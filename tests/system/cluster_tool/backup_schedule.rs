@@ -91,6 +91,36 @@ fn a_failed_or_killed_backup_deletes_nothing() {
 }
 
 #[test]
+fn an_incomplete_restore_displaces_no_backup() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.fill(100, "value");
+    let complete = back_up(&lab, "all --keep 1");
+    let restore = format!("cluster restore @0 {} --flush --yes", complete.display());
+    // This pattern admits the tool's own keys, so the restore fails only after the flush.
+    lab.call::<()>(2, "ACL SETUSER default resetkeys ~*russet:restore-in-progress");
+    lab.fails(&restore, "NOPERM");
+    assert!(lab.key_count() < 100);
+
+    lab.fails("cluster backup @0 all --keep 1", "a restore is running or was interrupted");
+    assert_eq!(listed(&lab), [complete]);
+    lab.ok("cluster backup @0 unscheduled");
+
+    lab.call::<()>(2, "ACL SETUSER default allkeys");
+    lab.ok(&restore);
+    assert_eq!(lab.key_count(), 100);
+    let newest = back_up(&lab, "all --keep 1");
+    assert_eq!(listed(&lab), [newest]);
+}
+
+#[test]
+fn an_unwritable_lock_file_prevents_no_backup() {
+    let lab = standalone();
+    // Not even root can open a directory for writing.
+    fs::create_dir_all(lab.dir.join("all/.backup.lock")).expect("a directory");
+    assert!(back_up(&lab, "all --keep 1").join("manifest.json").exists());
+}
+
+#[test]
 fn an_undeletable_backup_prevents_no_later_backup_or_deletion() {
     let lab = standalone();
     let stuck = back_up(&lab, "all --keep 1");
