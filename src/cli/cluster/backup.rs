@@ -55,11 +55,15 @@ enum IncompleteRestore {
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
     let survey = survey(session, seed).await?;
-    survey.owners().try_for_each(Node::require_reachable)?;
+    let schedule = Schedule::new(&arguments.schedule, &arguments.dir, &survey);
+    // Nobody is present to repeat a scheduled run, so it waits for the successor of a failed master.
+    if schedule.is_none() || session.options.dry_run {
+        survey.owners().try_for_each(Node::require_reachable)?;
+    }
     if survey.owners().count() == 0 {
         bail!("{seed} has not joined a cluster");
     }
-    match Schedule::new(&arguments.schedule, &arguments.dir, &survey) {
+    match schedule {
         Some(schedule) => write_scheduled(session, survey, &schedule).await,
         None => write(session, survey, &arguments.dir, IncompleteRestore::Warn).await,
     }
@@ -69,9 +73,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Schedule<'_>) -> Result<Outcome> {
     if session.options.dry_run {
         let mut steps = plan(&survey, &schedule.next_path());
-        let has_keys = survey.owners().any(|node| node.info.key_count() > 0);
+        let filled = survey.owners().filter(|node| node.info.key_count() > 0);
+        let empty = filled.fold(all_slots(), |slots, node| slots.without(&node.member.slots));
         let earlier = schedule.list()?;
-        let obsolete = earlier.obsolete_after(has_keys);
+        let obsolete = earlier.obsolete_after(empty);
         steps.extend(earlier.interrupted.iter().chain(&obsolete).map(|path| format!("delete {}", path.display())));
         if let Some(dry_run) = session.options.confirm(&steps)? {
             return Ok(dry_run);
@@ -98,7 +103,7 @@ async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Sched
     // The new directory must survive a power failure that the deletions survive.
     sync(&dir.join(".."))?;
     let mut deleted = Vec::new();
-    for path in earlier.obsolete_after(backup_schedule::holds_keys(&dir)?) {
+    for path in earlier.obsolete_after(backup_schedule::slots_of_empty_shards(&dir)?) {
         if let Err(error) = backup_schedule::delete(&path) {
             failures.push(error.message);
             continue;

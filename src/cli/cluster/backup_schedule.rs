@@ -18,9 +18,11 @@ use serde_json::json;
 
 use super::manifest;
 use crate::admin::survey::{Node, Survey};
+use crate::admin::topology::{all_slots, common_slots};
 use crate::admin::{Result, bail};
 use crate::cli::output::{PathContext, counted, note};
 use crate::cli::session::Deadline;
+use crate::cluster::slots::SlotSet;
 
 const LABEL_NAME: &str = "schedule.json";
 const NAME_BYTES_MAX: usize = 64;
@@ -69,7 +71,8 @@ pub(super) struct Backups {
 struct Backup {
     path: PathBuf,
     sequence: u64,
-    has_keys: bool,
+    /// The slots of the shards without keys.
+    empty: SlotSet,
 }
 
 impl<'a> Schedule<'a> {
@@ -116,8 +119,8 @@ impl<'a> Schedule<'a> {
             } else if is_interrupted(&path)? {
                 backups.interrupted.push(path);
             } else {
-                match holds_keys(&path) {
-                    Ok(has_keys) => backups.complete.push(Backup { path, sequence: label.sequence, has_keys }),
+                match slots_of_empty_shards(&path) {
+                    Ok(empty) => backups.complete.push(Backup { path, sequence: label.sequence, empty }),
                     Err(error) => note(&format!("warning: a damaged backup is neither counted nor deleted: {error}")),
                 }
             }
@@ -186,33 +189,42 @@ impl<'a> Schedule<'a> {
 }
 
 impl Backups {
-    /// The backups to delete once a new one is complete, oldest first. The newest intact backup with keys always stays.
-    pub(super) fn obsolete_after(&self, new_has_keys: bool) -> Vec<PathBuf> {
-        let can_restore_keys = |backup: &Backup| backup.has_keys && has_valid_checksums(&backup.path);
-        let spared = if new_has_keys { None } else { self.complete.iter().position(can_restore_keys) };
-        // Newer backups with keys stay too, because their verification may have failed only for now.
-        let is_spared =
-            |index: usize, backup: &Backup| !new_has_keys && backup.has_keys && spared.is_none_or(|last| index <= last);
-        let surplus = self.complete.iter().enumerate().skip(self.keep.get() - 1);
-        surplus
-            .rev()
-            .filter(|&(index, backup)| !is_spared(index, backup))
-            .map(|(_, backup)| backup.path.clone())
-            .collect()
+    /// The backups to delete once a new one is complete, oldest first. `empty` are the slots of its empty shards.
+    ///
+    /// For each of those shards, the newest intact backup with keys stays.
+    pub(super) fn obsolete_after(&self, mut empty: SlotSet) -> Vec<PathBuf> {
+        let mut obsolete = Vec::new();
+        for (index, backup) in self.complete.iter().enumerate() {
+            let has_missing_keys = !empty.without(&backup.empty).is_empty();
+            let is_surplus = index + 1 >= self.keep.get();
+            if has_missing_keys {
+                // A backup that fails its verification stays too, because the failure may be temporary.
+                if has_valid_checksums(&backup.path) {
+                    empty = common_slots(&empty, &backup.empty);
+                }
+            } else if is_surplus {
+                obsolete.push(backup.path.clone());
+            }
+        }
+        obsolete.reverse();
+        obsolete
     }
 }
 
-/// Whether the backup in `dir` has any key. Fails if its manifest is invalid, or if a file is missing or truncated.
-pub(super) fn holds_keys(dir: &Path) -> Result<bool> {
-    let mut has_keys = false;
-    for (entry, _) in manifest::read(&dir.join(manifest::NAME))? {
+/// The slots of the shards that have no keys in the backup in `dir`. Fails if its manifest is invalid, or if a file is
+/// missing or truncated.
+pub(super) fn slots_of_empty_shards(dir: &Path) -> Result<SlotSet> {
+    let mut empty = all_slots();
+    for (entry, slots) in manifest::read(&dir.join(manifest::NAME))? {
         let path = dir.join(&entry.name);
         if fs::metadata(&path).at(&path)?.len() != entry.bytes {
             bail!("the size of {} differs from that in its manifest", path.display());
         }
-        has_keys |= entry.keys > 0;
+        if entry.keys > 0 {
+            empty = empty.without(&slots);
+        }
     }
-    Ok(has_keys)
+    Ok(empty)
 }
 
 /// Deletes a backup's own files, in an order that lets a later run finish the work. Other files in `dir` stay.

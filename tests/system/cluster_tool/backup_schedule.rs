@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use rustix::process::Signal;
+
 use super::harness::{Lab, RUSSET, expect, kill, wait_until};
 
 fn standalone() -> Lab {
@@ -43,6 +45,42 @@ fn the_newest_backups_and_the_newest_with_keys_are_kept() {
     assert_eq!(lab.call::<String>(0, "GET key"), "kept");
     let newest = back_up(&lab, "all --keep 1");
     assert_eq!(listed(&lab), [newest]);
+}
+
+#[test]
+fn the_newest_backup_with_keys_of_each_shard_is_kept() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.fill(100, "value");
+    let [_, of_three] = [(); 2].map(|()| back_up(&lab, "all --keep 2"));
+    lab.call::<()>(2, "FLUSHALL");
+    let [_, of_two] = [(); 2].map(|()| back_up(&lab, "all --keep 1"));
+    lab.call::<()>(1, "FLUSHALL");
+    assert!(!lab.ok("cluster backup @0 all --keep 1 --dry-run").contains("delete"));
+    let of_one = back_up(&lab, "all --keep 1");
+    assert_eq!(listed(&lab), [of_three, of_two, of_one]);
+
+    lab.fill(100, "value");
+    let newest = back_up(&lab, "all --keep 1");
+    assert_eq!(listed(&lab), [newest]);
+}
+
+#[test]
+fn a_run_waits_for_a_master_that_is_down_at_its_start() {
+    let mut lab = Lab::cluster(3, 0, "--appendonly yes");
+    lab.fill(100, "value");
+    let first = back_up(&lab, "all --keep 1");
+    lab.stop(2, Signal::TERM);
+    lab.fails("cluster backup @0 all --keep 1 --wait 1", "not saved yet");
+    assert_eq!(listed(&lab), std::slice::from_ref(&first));
+
+    let mut tool = lab.spawn("cluster backup @0 all --keep 1 --wait 60");
+    wait_until(|| listed(&lab).len() == 2);
+    lab.start(2, RUSSET, "--appendonly yes");
+    assert!(tool.wait().expect("an exit status").success());
+    assert!(!first.exists());
+    lab.ok("cluster check @0 --wait 60 --ignore single-host,no-replica");
+    lab.ok(&format!("cluster restore @0 {} --flush --yes", listed(&lab)[0].display()));
+    assert_eq!(lab.key_count(), 100);
 }
 
 #[test]
