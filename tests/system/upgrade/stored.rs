@@ -15,6 +15,7 @@ use crate::cluster_tool::harness::{Lab, RUSSET, expect};
 use crate::wait::{TIMEOUT, wait_until};
 
 const DIGEST: &str = "? DBSIZE\n? DEBUG DIGEST";
+const SCHEDULED_BACKUP: &str = "cluster backup @0 backups --keep 2 --cluster-name shop";
 
 #[test]
 fn every_rdb_version_loads() {
@@ -85,6 +86,64 @@ fn record_redis_8_12(recorder: &mut Recorder) {
     recorder.run(0, script);
     rewrite_aof(recorder, 2);
     (0..3).for_each(|node| recorder.lab.stop(node, Signal::TERM));
+}
+
+#[test]
+fn imported_hashes_keep_their_templates() {
+    fixture::copies("templates", record_templates).for_each(|mut lab| fixture::start_and_verify(&mut lab));
+}
+
+/// The hash is in an RDB file, an incremental AOF and a base of commands.
+fn record_templates(recorder: &mut Recorder) {
+    let aof = "appendonly yes; aof-use-rdb-preamble no";
+    let script = "
+        HIMPORT PREPARE user name city; HIMPORT SET row user first second
+        ? OBJECT ENCODING row";
+    for (node, directives) in (0..).zip(["appendonly no", aof, aof]) {
+        create(&mut recorder.lab, node, &recorder.program, directives);
+        recorder.run(node, &format!("{script}\n{DIGEST}"));
+    }
+    rewrite_aof(recorder, 2);
+    (0..3).for_each(|node| recorder.lab.stop(node, Signal::TERM));
+    assert!(read(&recorder.lab, "0/dump.rdb").contains("russet-templates"));
+    assert!(read(&recorder.lab, "1/appendonlydir/appendonly.aof.1.incr.aof").contains("rESTORE"));
+    assert!(read(&recorder.lab, "2/appendonlydir/appendonly.aof.2.base.aof").contains("hMSET"));
+}
+
+#[test]
+fn a_schedule_of_backups_continues() {
+    for mut lab in fixture::copies("schedule", record_schedule) {
+        let recorded = dated_backups(&lab);
+        assert_eq!(recorded.len(), 2);
+        start(&mut lab, 0, RUSSET);
+        lab.ok(&format!("cluster restore @0 backups/{} --yes", recorded[1]));
+        fixture::verify(&lab);
+
+        lab.ok(SCHEDULED_BACKUP);
+        let kept = dated_backups(&lab);
+        assert_eq!(kept.len(), 2);
+        assert!(kept.contains(&recorded[1]) && !kept.contains(&recorded[0]), "{kept:?}");
+    }
+}
+
+/// Only the backups have the data.
+fn record_schedule(recorder: &mut Recorder) {
+    create(&mut recorder.lab, 0, &recorder.program, "save \"\"");
+    for value in ["old", "new"] {
+        recorder.run(0, &format!("SET key {value}"));
+        run_tool(recorder, SCHEDULED_BACKUP);
+    }
+    recorder.run(0, DIGEST);
+    recorder.lab.stop(0, Signal::TERM);
+}
+
+/// The names of the directories in `backups`, in ascending order.
+fn dated_backups(lab: &Lab) -> Vec<String> {
+    let entries = fs::read_dir(lab.dir.join("backups")).expect("a directory");
+    let directories = entries.map(|entry| entry.expect("an entry")).filter(|entry| entry.path().is_dir());
+    let mut names: Vec<_> = directories.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
 }
 
 #[test]
@@ -267,6 +326,38 @@ fn freeze_after_sending(lab: &Lab, node: u16, message: &str) {
     // The message may still be waiting for a write of nodes.conf.
     query(lab, node, "CLUSTER SAVECONFIG; PING").expect("a saved configuration");
     lab.signal(node, Signal::STOP);
+}
+
+#[test]
+fn a_pending_failback_completes_after_a_restart() {
+    for mut lab in fixture::copies("failback", record_failback) {
+        fixture::start_and_verify(&mut lab);
+        wait_for_reply(&lab, 3, "INFO replication", "master_link_status:up");
+        wait_for_reply(&lab, 0, "GET b", "new");
+    }
+}
+
+/// Node 0 has handed its role to node 3, and is killed during its final save. Its RDB file has an old value.
+fn record_failback(recorder: &mut Recorder) {
+    for node in 0..4 {
+        create(&mut recorder.lab, node, &recorder.program, "cluster-enabled yes; cluster-failback-window 300000");
+    }
+    run_tool(recorder, "cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
+    run_tool(recorder, "cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+    recorder.run(0, "SET b old; SAVE; SET b new; WAIT 1 0; CONFIG SET rdb-key-save-delay 100000000");
+    for node in [0, 3] {
+        recorder.run(node, &format!("? CLUSTER MYID\n? READONLY; GET b\n{DIGEST}"));
+    }
+
+    let lab = &mut recorder.lab;
+    lab.signal(0, Signal::TERM);
+    wait_until("the stand-in stores the failback", || read(lab, "3/nodes.conf").contains("failbackTo"));
+    wait_until("the final save begins", || read(lab, "0/log").contains("Saving the final RDB"));
+    wait_until("the shutdown is recorded", || read(lab, "0/.nodes.conf.run").contains("stopping"));
+    lab.stop(0, Signal::KILL);
+    for node in (1..4).rev() {
+        lab.stop(node, Signal::TERM);
+    }
 }
 
 #[test]
