@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import backups
 import control_plane
 import full_cache
 import registry
@@ -17,6 +18,7 @@ from testbed import HERE, LOGS, REPOSITORY, RUN, create_network, is_ready, kubec
 
 STEPS: dict[str, Callable[[Version], None]] = {
     "install": scenarios.install,
+    "backup": backups.backup,
     "delete-pod": scenarios.delete_pod,
     "delete-volume": scenarios.delete_volume,
     "grow": scenarios.grow,
