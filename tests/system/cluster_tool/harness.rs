@@ -88,6 +88,8 @@ impl Lab {
     pub fn tool(&self, line: &str) -> Command {
         let mut command = Command::new(RUSSET);
         command.args(self.words(line)).env_clear().env("PATH", "").current_dir(&self.dir).stdin(Stdio::null());
+        // Under `scripts/check-arm`, the emulator needs its settings.
+        command.envs(std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"QEMU_")));
         command
     }
 
