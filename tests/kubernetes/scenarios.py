@@ -143,7 +143,9 @@ def shrink(version: Version) -> None:
     with operation("refuse to remove a shard whose keys do not fit"), closing(ClusterRouter(Access())) as router:
         for key in ballast:
             router.call("SET", key, "x" * 100_000)
-        used = max(int(shard[0].info["used_memory"]) for shard in Access().shards())
+        # Buffers that still hold the ballast do not count toward the limit.
+        remaining = [shard[0].info for shard in Access().shards()[:3]]
+        used = max(int(info["used_memory"]) - int(info["mem_not_counted_for_evict"]) for info in remaining)
         configure("maxmemory-policy", "noeviction", "maxmemory", used + 300_000)
         try:
             release.upgrade(version, "shards=3")
