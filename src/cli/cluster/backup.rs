@@ -44,7 +44,7 @@ pub(in crate::cli) struct Arguments {
     schedule: backup_schedule::Arguments,
 }
 
-/// What to do with the data of an incomplete restore.
+/// A backup's response to the data of an incomplete restore.
 #[derive(Clone, Copy)]
 enum IncompleteRestore {
     Warn,
