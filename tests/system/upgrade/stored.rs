@@ -291,11 +291,7 @@ fn an_unsettled_graceful_failover_is_decided_after_a_restart() {
 /// Node 3 has won a graceful failover, but neither its master, node 0, nor the other voters have heard its claim.
 fn record_failover(recorder: &mut Recorder) {
     const VOTERS: [u16; 2] = [1, 2];
-    for node in 0..4 {
-        create(&mut recorder.lab, node, &recorder.program, "cluster-enabled yes; appendonly yes; appendfsync always");
-    }
-    run_tool(recorder, "cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
-    run_tool(recorder, "cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+    create_cluster_with_one_replica(recorder, "appendonly yes; appendfsync always");
     recorder.run(0, "SET b committed; WAITAOF 1 1 0");
     for node in [0, 3] {
         recorder.run(node, &format!("? CLUSTER MYID\n? READONLY; GET b\n{DIGEST}"));
@@ -320,6 +316,15 @@ fn record_failover(recorder: &mut Recorder) {
     }
 }
 
+/// Nodes 0 to 2 are masters, and node 3 replicates node 0.
+fn create_cluster_with_one_replica(recorder: &mut Recorder, directives: &str) {
+    for node in 0..4 {
+        create(&mut recorder.lab, node, &recorder.program, &format!("cluster-enabled yes; {directives}"));
+    }
+    run_tool(recorder, "cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
+    run_tool(recorder, "cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+}
+
 /// Suspends a node once it has sent a bus message of this type.
 fn freeze_after_sending(lab: &Lab, node: u16, message: &str) {
     wait_for_reply(lab, node, "CLUSTER INFO", &format!("cluster_stats_messages_{message}_sent"));
@@ -339,11 +344,7 @@ fn a_pending_failback_completes_after_a_restart() {
 
 /// Node 0 has handed its role to node 3, and is killed during its final save. Its RDB file has an old value.
 fn record_failback(recorder: &mut Recorder) {
-    for node in 0..4 {
-        create(&mut recorder.lab, node, &recorder.program, "cluster-enabled yes; cluster-failback-window 300000");
-    }
-    run_tool(recorder, "cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
-    run_tool(recorder, "cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+    create_cluster_with_one_replica(recorder, "cluster-failback-window 300000");
     recorder.run(0, "SET b old; SAVE; SET b new; WAIT 1 0; CONFIG SET rdb-key-save-delay 100000000");
     for node in [0, 3] {
         recorder.run(node, &format!("? CLUSTER MYID\n? READONLY; GET b\n{DIGEST}"));
