@@ -1,10 +1,10 @@
 //! A disk whose fsyncs a test can delay or block, for any server program. It needs Linux and a C compiler.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::executable::write_executable;
 use crate::server::free_port;
 
 pub struct SlowDisk {
@@ -20,8 +20,7 @@ impl SlowDisk {
         let shown = dir.display();
         let program = format!("{shown}/server");
         let variables = format!("LD_PRELOAD='{shown}/slow_fsync.so' RUSSET_TEST_FSYNC_FILE='{shown}/delay'");
-        fs::write(&program, format!("#!/bin/sh\nexport {variables}\nexec '{server}' \"$@\"\n")).expect("a script");
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a mode");
+        write_executable(&program, &format!("#!/bin/sh\nexport {variables}\nexec '{server}' \"$@\"\n"));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/slow_fsync.c");
         let compiled =
             Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(dir.join("slow_fsync.so")).status();

@@ -32,6 +32,8 @@ mod uptime;
 mod client;
 #[path = "../support/environment.rs"]
 mod environment;
+#[path = "../support/executable.rs"]
+mod executable;
 #[path = "../support/info.rs"]
 mod info;
 #[path = "../support/scripts.rs"]

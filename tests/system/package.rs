@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::executable::write_executable;
 use crate::info;
 use crate::server::Server;
 
@@ -119,8 +120,7 @@ fn started_with(variables: &[(&str, &str)], arguments: &[&str]) -> String {
     let folder = Folder::new("start");
     // A stub that prints its arguments replaces the program.
     let program = folder.0.join("russet");
-    std::fs::write(&program, "#!/bin/sh\necho russet \"$@\"\n").expect("a program");
-    run(Command::new("chmod").arg("+x").arg(&program));
+    write_executable(&program, "#!/bin/sh\necho russet \"$@\"\n");
     let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new(format!("{ROOT}/deploy/packaging/container-start"));
     command.args(arguments).env("PATH", path).envs(variables.iter().copied());

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::client::Conn;
+use crate::executable::write_executable;
 use crate::info;
-use crate::server::{Server, signal};
+use crate::server::{Server, free_port, signal};
 use crate::wait::wait_until;
 
 fn ours() -> Server {
@@ -167,9 +168,7 @@ fn systemd_is_notified_of_readiness_after_loading() {
     drop(writer);
     let supervised = folder.join("supervised");
     let script = format!("#!/bin/sh\nNOTIFY_SOCKET='{dir}/notify' exec '{program}' \"$@\"\n");
-    std::fs::write(&supervised, script).expect("a script");
-    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(&supervised, executable).expect("its mode");
+    write_executable(&supervised, &script);
     let options = ["--dir", &dir, "--supervised", "systemd", "--key-load-delay", "10000"];
     let server = Server::start(&supervised.display().to_string(), &options);
     let mut told = [0; 100];
@@ -647,11 +646,9 @@ fn a_large_reply_is_sent_completely_before_a_shutdown() {
 
 /// The program as a script starts it after other commands.
 fn behind(folder: &std::path::Path, commands: &str) -> String {
-    use std::os::unix::fs::PermissionsExt;
     let script = folder.join("start");
     let text = format!("#!/bin/sh\n{commands} {} \"$@\"\n", env!("CARGO_BIN_EXE_russet"));
-    std::fs::write(&script, text).expect("a file");
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    write_executable(&script, &text);
     script.display().to_string()
 }
 
@@ -750,8 +747,7 @@ fn addresses_and_ports_change_as_a_whole_or_not_at_all() {
     }
     let busy = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = busy.local_addr().expect("its address").port();
-    let free =
-        std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
+    let free = free_port();
     let refused = "-ERR CONFIG SET failed (possibly related to argument";
     // There are no certificates.
     for change in [format!("port {free} tls-port 1"), format!("port {taken}"), format!("port {free} port {taken}")] {

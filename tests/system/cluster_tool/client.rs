@@ -176,9 +176,8 @@ fn a_certificate_from_a_system_ca_must_name_the_host() {
     ] {
         expect(lab.tool(line).env("SSL_CERT_FILE", bundle), code, text);
     }
-    for (line, name) in [("ping localhost:@2 --cacert crt", "localhost"), ("ping @2 --cacert crt --sni shop", "shop")] {
-        assert!(first_request(&lab, line).contains(name));
-    }
+    assert!(first_request(&lab, "ping localhost:{port} --cacert crt").contains("localhost"));
+    assert!(first_request(&lab, "ping {port} --cacert crt --sni shop").contains("shop"));
 }
 
 #[test]
@@ -205,14 +204,16 @@ fn each_node_may_have_a_certificate_for_its_announced_hostname() {
 #[test]
 fn the_default_user_logs_in_with_one_argument() {
     let lab = server("");
-    assert_eq!(first_request(&lab, "ping @2 -a pw"), "*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n");
+    assert_eq!(first_request(&lab, "ping {port} -a pw"), "*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n");
     lab.ok("ping @0 -a superfluous");
 }
 
-/// The first bytes that the tool sends to the port `@2`.
+/// The first bytes that the tool sends to a new listener, whose port replaces `{port}` in the line.
 fn first_request(lab: &Lab, line: &str) -> String {
-    let (listener, mut bytes) = (TcpListener::bind(("127.0.0.1", lab.port(2))).expect("a port"), [0; 4096]);
-    let mut tool = lab.spawn(line);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("its address").port();
+    let mut tool = lab.spawn(&line.replace("{port}", &port.to_string()));
+    let mut bytes = [0; 4096];
     let length = listener.accept().and_then(|(mut stream, _)| stream.read(&mut bytes)).expect("a request");
     tool.wait().expect("the tool exits");
     String::from_utf8_lossy(&bytes[..length]).into_owned()

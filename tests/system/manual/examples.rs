@@ -9,7 +9,6 @@
 //! The ports in `PORTS` are replaced by free ones, and `russet` is the binary under test.
 
 use std::fs::{self, File};
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
@@ -17,6 +16,7 @@ use regex::Regex;
 
 use super::{ROOT, RUSSET};
 use crate::environment;
+use crate::executable::write_executable;
 use crate::server::free_ports;
 
 /// Commands that are not run: they need Kubernetes, or would run this test again.
@@ -98,8 +98,7 @@ fn run(page: &str) {
     let dir = format!("{}/manual-{}-{first_port}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let (wrapper, trace) = (format!("{dir}/bin/russet"), format!("{dir}/trace"));
     fs::create_dir_all(format!("{dir}/bin")).expect("a private directory");
-    fs::write(&wrapper, WRAPPER).expect("the wrapper");
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("an executable wrapper");
+    write_executable(&wrapper, WRAPPER);
     std::os::unix::fs::symlink(format!("{ROOT}/scripts"), format!("{dir}/scripts")).expect("a link to the scripts");
     let output = File::create(&trace).expect("the trace file");
     let mut shell = Command::new("timeout")

@@ -1,7 +1,6 @@
 //! Sentinels, a master and two replicas as processes: the master is killed, and clients find its successor. If
 //! `RUSSET_TEST_REDIS_7` names Redis 7.0, sentinels of Redis and Russet must agree, whichever servers they monitor.
 
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -13,6 +12,7 @@ mod rounds;
 mod tls;
 
 use crate::environment;
+use crate::executable::write_executable;
 use crate::server::{ServerProcess, free_port, signal};
 use crate::wait::{TIMEOUT, wait_for, wait_until};
 
@@ -223,8 +223,7 @@ fn a_relative_script_path_is_resolved_in_the_working_directory() {
     let folder = std::env::temp_dir().join(format!("russet-script-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let script = folder.join("notify.sh");
-    std::fs::write(&script, "#!/bin/sh\necho \"$1\" >> events\n").expect("a script");
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    write_executable(&script, "#!/bin/sh\necho \"$1\" >> events\n");
     let lines = [
         format!("dir {}", folder.display()),
         format!("sentinel monitor mymaster 127.0.0.1 {} 1", free_port()),
