@@ -68,6 +68,12 @@ fn each_host_has_its_master_after_all_hosts_have_stopped_one_after_another() {
 fn a_master_with_millions_of_keys_has_its_role_soon_after_its_restart() {
     beside_redis(|program| {
         let mut six = start(program, OPTIONS);
+        // Redis has no failback. On a busy machine, its restart can outlast the node timeout of `OPTIONS`.
+        if program != RUSSET {
+            for node in 0..6 {
+                six.ask::<()>(node, "CONFIG SET cluster-node-timeout 300000");
+            }
+        }
         for node in [0, 3] {
             six.ask::<()>(node, "DEBUG POPULATE 3000000 {b}");
         }
