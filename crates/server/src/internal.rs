@@ -1,6 +1,6 @@
 //! Operations that Russet's other crates need. They are not part of the public API of the `russet` library.
 
-use crate::server::{ClientFlags, ClientIndex, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::acl::file::{load as load_acl_file, role_config_lines};
@@ -114,4 +114,9 @@ pub mod audit {
     pub use crate::server::audit::queue::{AuditLog, BATCH_BYTES_MAX};
     pub use crate::server::audit::record::Record;
     pub use crate::server::audit::{note_handshake, note_login};
+}
+
+/// The estimated memory of a client's connection outside `Client`, including its TLS session.
+pub fn transport_bytes(client: &Client) -> usize {
+    client.transport_bytes()
 }

@@ -97,27 +97,40 @@ fn sessions_are_bounded_evict_nothing_and_expire_on_an_idle_server() {
 
 #[test]
 fn the_sessions_of_departed_clients_evict_nothing() {
+    expect_departures_to_evict_nothing(&[], 1);
+}
+
+#[test]
+fn the_sessions_that_io_threads_have_yet_to_free_evict_nothing() {
+    // The threads fall behind the main thread only in some rounds.
+    expect_departures_to_evict_nothing(&["--io-threads", "8"], 5);
+}
+
+fn expect_departures_to_evict_nothing(options: &[&str], rounds: usize) {
     let authority = Authority::new();
-    let server = authority.start(&["--maxmemory-policy", "allkeys-lru", "--tls-session-caching", "no"]);
+    let server =
+        authority.start(&[&["--maxmemory-policy", "allkeys-lru", "--tls-session-caching", "no"], options].concat());
     let config = authority.client().with("server").config();
     let mut admin = connect(&config, &server);
     assert_eq!(admin.ask("SET key value"), "+OK");
     let data = field(&mut admin, "used_memory") - field(&mut admin, "mem_not_counted_for_evict");
     assert_eq!(admin.ask(&format!("CONFIG SET maxmemory {}", data + 1_000_000)), "+OK");
-    let mut clients = Vec::new();
-    for _ in 0..allowed(800) {
-        let mut client = connect(&config, &server);
-        assert_eq!(client.ask("PING"), "+PONG");
-        clients.push(client);
-    }
+    for _ in 0..rounds {
+        let mut clients = Vec::new();
+        for _ in 0..allowed(800) {
+            let mut client = connect(&config, &server);
+            assert_eq!(client.ask("PING"), "+PONG");
+            clients.push(client);
+        }
 
-    // The write arrives behind all departures, while their sockets wait to be closed.
-    let process_id = field(&mut admin, "process_id");
-    signal("STOP", process_id);
-    drop(clients);
-    admin.send(b"SET other value\r\n");
-    signal("CONT", process_id);
-    assert_eq!(admin.line().expect("a reply"), "+OK");
-    wait_until("the clients have left", || field(&mut admin, "connected_clients") == 1);
-    assert_eq!(field(&mut admin, "evicted_keys"), 0);
+        // The write arrives behind all departures, while their sockets wait to be closed.
+        let process_id = field(&mut admin, "process_id");
+        signal("STOP", process_id);
+        drop(clients);
+        admin.send(b"SET other value\r\n");
+        signal("CONT", process_id);
+        assert_eq!(admin.line().expect("a reply"), "+OK");
+        wait_until("the clients have left", || field(&mut admin, "connected_clients") == 1);
+        assert_eq!(field(&mut admin, "evicted_keys"), 0);
+    }
 }

@@ -83,13 +83,18 @@ impl Client {
         (bytes as u128 * self.unread_pushes as u128 / self.out.len().max(1) as u128) as usize
     }
 
+    #[inline]
+    pub(crate) fn transport_bytes(&self) -> usize {
+        let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
+        CONNECTION_BYTES + tls
+    }
+
     /// Recomputes the client's usage.
     pub(super) fn measure(&mut self) -> ClientUsage {
-        let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
         let prefixes = self.tracking.as_ref().map_or(0, |options| options.prefix_bytes);
         let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
         let state = self.watched.len() * WATCH_BYTES + prefixes + names + self.fieldset_bytes();
-        let connection = size_of::<Client>() + CONNECTION_BYTES + tls + state;
+        let connection = size_of::<Client>() + self.transport_bytes() + state;
         let multi = self.multi.as_ref().map_or(0, |multi| multi.allocated + multi.queue.capacity() * 32);
         let (input, waiting) = self.partial.as_ref().map_or((0, 0), |partial| {
             (self.query_capacity(), partial.buffer_capacity().saturating_sub(partial.parser.parsed()))

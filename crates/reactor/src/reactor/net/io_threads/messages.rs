@@ -62,8 +62,8 @@ pub(super) enum Report {
 pub(super) struct Outbound {
     pub(super) instructions: Vec<(Address, Instruction)>,
     pub(super) output: Detached,
-    /// The memory charges for long arguments of closed clients. The I/O thread holds those arguments until it has
-    /// executed `Instruction::Close`.
+    /// The memory charges for the connections and long arguments of closed clients. The I/O thread holds both until it
+    /// has executed `Instruction::Close`.
     pub(super) charges: Vec<Charge>,
     /// Is the main thread waiting for this batch to be returned before it can send the next batch?
     pub(super) is_awaited: bool,

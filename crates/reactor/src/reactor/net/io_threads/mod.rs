@@ -196,7 +196,7 @@ impl MainLoop {
             }
             Message::Outbound(mut outbound) => {
                 self.apply_progress(thread, &mut outbound.progress);
-                outbound.charges.clear();
+                outbound.charges = Vec::new();
                 let output = &mut outbound.output;
                 for buffer in output.chunks.drain(..).filter_map(Chunk::into_buffer) {
                     self.keep_buffer(buffer);

@@ -1,5 +1,7 @@
 //! The main thread's side of a connection that an I/O thread serves.
 
+use russet_server::internal::transport_bytes;
+
 use super::IoThreads;
 use super::messages::{Address, Inbound, Instruction, Progress, Report};
 use crate::base::account::Account;
@@ -266,15 +268,21 @@ impl MainLoop {
         if let Some(thread) = self.forget_remote(address) {
             let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
             self.io.instruct(thread, address, if must_reset { Instruction::Reset } else { Instruction::Close });
-            if self.node.awaits_argument(index) {
-                let server = &self.node.server;
-                let bytes = server.clients.get_at(index).map_or(0, |client| client.usage.input);
-                self.io.threads[thread]
-                    .next
-                    .charges
-                    .push(server.keyspace.ledger().charge_to(Account::ClientInput, bytes));
-            }
+            self.charge_until_closed(thread, index);
             self.node.detach(client);
+        }
+    }
+
+    /// Keeps a departing client's memory in its accounts until the I/O thread has freed it. Otherwise it would count as
+    /// data and evict keys.
+    fn charge_until_closed(&mut self, thread: usize, index: ClientIndex) {
+        let awaits_argument = self.node.awaits_argument(index);
+        let Some(client) = self.node.server.clients.get_at(index) else { return };
+        let ledger = self.node.server.keyspace.ledger();
+        let charges = &mut self.io.threads[thread].next.charges;
+        charges.push(ledger.charge_to(Account::Connections, transport_bytes(client)));
+        if awaits_argument {
+            charges.push(ledger.charge_to(Account::ClientInput, client.usage.input));
         }
     }
 
