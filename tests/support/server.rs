@@ -3,10 +3,14 @@
 // Each test binary uses a different subset.
 #![allow(dead_code)]
 
+#[path = "evidence.rs"]
+pub mod evidence;
+
 use std::fmt::Display;
+use std::fs::File;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use socket2::{Domain, Socket, Type};
@@ -27,7 +31,8 @@ impl Server {
         let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
         let (file, options) = options.split_at(usize::from(is_file));
         // Another process may take the port before the server binds it.
-        for _ in 0..5 {
+        let mut attempt_count = 0;
+        loop {
             let port = free_port();
             let dir = std::env::temp_dir().join(format!("russet-server-{}-{port}", std::process::id()));
             std::fs::create_dir_all(&dir).expect("a directory for the server");
@@ -40,17 +45,19 @@ impl Server {
                 .args(options.iter().map(|word| match *word {
                     "{free_port}" => free_port().to_string(),
                     _ => word.replace("{port}", &port.to_string()),
-                }))
-                .stdout(Stdio::null());
-            let mut server = Server { process: ServerProcess::spawn(command), port, dir };
+                }));
+            let output = evidence::output_file();
+            command.stdout(output.try_clone().expect("a descriptor"));
+            let mut server = Server { process: ServerProcess::spawn_with(command, output), port, dir };
             wait_until(&format!("{program} listens on port {port}"), || {
                 server.process.has_exited() || TcpStream::connect(("127.0.0.1", port)).is_ok()
             });
             if !server.process.has_exited() {
                 return server;
             }
+            attempt_count += 1;
+            assert!(attempt_count < 5, "{program} exits at startup with {options:?}");
         }
-        panic!("{program} exits at startup with {options:?}")
     }
 
     pub fn port(&self) -> u16 {
@@ -69,7 +76,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.process.kill();
-        let _ = std::fs::remove_dir_all(&self.dir);
+        evidence::remove_server_dir(&self.dir);
     }
 }
 
@@ -77,14 +84,21 @@ impl Drop for Server {
 pub struct ServerProcess {
     command: Command,
     child: Child,
+    /// Receives standard error, and is shown if the test fails.
+    output: File,
 }
 
 impl ServerProcess {
     /// Does not wait for the server to listen.
-    pub fn spawn(mut command: Command) -> ServerProcess {
+    pub fn spawn(command: Command) -> ServerProcess {
+        ServerProcess::spawn_with(command, evidence::output_file())
+    }
+
+    fn spawn_with(mut command: Command, output: File) -> ServerProcess {
         command.env("RUSSET_CHECK_INVARIANTS", "1");
-        let child = launch(command.stderr(Stdio::null()));
-        ServerProcess { command, child }
+        command.stderr(output.try_clone().expect("a descriptor"));
+        let child = launch(&mut command);
+        ServerProcess { command, child, output }
     }
 
     /// Runs the same command again, after killing the process if it is still running.
@@ -116,6 +130,7 @@ impl ServerProcess {
 impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.kill();
+        evidence::show_on_failure(&format!("the output of process {}", self.id()), &self.output);
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use redis::{Connection, FromRedisValue, RedisResult};
 
 use crate::server::{Server, signal};
-use crate::wait::wait_until;
+use crate::wait::{TIMEOUT, wait_until};
 
 /// After this time an operator asks for a failover again.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
@@ -111,6 +111,12 @@ impl Six {
                 line.is_none_or(|line| line.split(' ').nth(3) == Some(&master))
             })
         });
+    }
+
+    /// Waits until a replica would accept its master's request to take over, and would get the votes.
+    pub fn until_candidate(&mut self, replica: usize, master: usize) {
+        self.until_all_know(replica, master);
+        self.until("the replica's first AOF is written", |six| six.is_aof_idle(replica));
     }
 
     /// Stops a node permanently, and makes the others forget it.
@@ -285,6 +291,7 @@ impl Six {
             Some(conn) => conn,
             None => redis::Client::open(format!("redis://127.0.0.1:{}/", node.server.port()))?.get_connection()?,
         };
+        conn.set_read_timeout(Some(TIMEOUT))?;
         let mut words = request.split(' ');
         let mut command = redis::cmd(words.next().unwrap_or_default());
         let reply = command.arg(words.collect::<Vec<_>>()).query(&mut conn);

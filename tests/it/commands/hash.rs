@@ -271,11 +271,11 @@ fn fields_expire() {
         []
         > HSET h a 1 b 2 c 3
         (int) 3
-        > HPEXPIRE h 40 FIELDS 2 a b
+        > HPEXPIRE h 40000 FIELDS 2 a b
         [(int) 1 (int) 1]
         > HSET h b 5
         (int) 0
-        ~ 60
+        ~ 60000
         > HGET h a
         (nil)
         > HGETALL h

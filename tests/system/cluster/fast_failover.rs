@@ -7,8 +7,7 @@ const OPTIONS: &[&str] = &["--cluster-node-timeout", "600000", "--appendfsync", 
 
 fn start() -> Six {
     let mut six = Six::start_with(OPTIONS);
-    six.until_all_know(3, 0);
-    six.until("the replica's first AOF is written", |six| six.is_aof_idle(3));
+    six.until_candidate(3, 0);
     six
 }
 

@@ -218,7 +218,7 @@ impl Drop for Net {
             let _ = run("ip", &format!("link del {}", self.cable(index)));
             let _ = run("ip", &format!("netns del {}", self.space(index)));
             let _ = std::fs::remove_dir_all(PathBuf::from("/etc/netns").join(self.space(index)));
-            let _ = std::fs::remove_dir_all(&self.nodes[index].dir);
+            crate::server::evidence::remove_server_dir(&self.nodes[index].dir);
         }
         (0..2).for_each(|side| drop(run("ip", &format!("link del {}", self.bridge(side)))));
     }

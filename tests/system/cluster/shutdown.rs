@@ -8,6 +8,7 @@ use crate::six::Six;
 #[test]
 fn a_former_master_refuses_new_clients_and_redirects_the_connected_ones() {
     let mut six = Six::start_with(&["--shutdown-linger", "600000", "--shutdown-timeout", "600"]);
+    six.until_candidate(3, 0);
     let address = ("127.0.0.1", six.ports()[0]);
     let mut client = Conn::new(TcpStream::connect(address).expect("the node listens"));
     assert_eq!(client.ask_inline("SET {b}key 1"), "+OK");

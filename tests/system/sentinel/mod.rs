@@ -90,7 +90,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
-        let _ = std::fs::remove_dir_all(&self.dir);
+        crate::server::evidence::remove_server_dir(&self.dir);
     }
 }
 

@@ -89,8 +89,8 @@ fn a_master_has_its_role_after_a_restart_and_a_spell_of_slow_fsyncs() {
         let mut six = start(&disk.program, OPTIONS);
         restart_master(&mut six);
         disk.set_delay_ms(400);
-        six.until("a failback begins", |six| program != RUSSET || log(six, 3).contains("Failing back"));
-        sleep(Duration::from_secs(4));
+        let has_failed = |six: &Six| [0, 3].iter().any(|node| log(six, *node).contains("Manual failover timed out"));
+        six.until("an attempt of the failback fails", |six| program != RUSSET || has_failed(six));
         disk.set_delay_ms(0);
         six.until("the role returns", |six| serves(six, 0));
     });

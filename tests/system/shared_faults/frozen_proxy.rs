@@ -22,6 +22,15 @@ fn send(port: u16, requests: &str) -> Conn {
     conn
 }
 
+/// Does no reply arrive for a while?
+fn is_silent(socket: &TcpStream) -> bool {
+    let usual = socket.read_timeout().expect("a socket");
+    socket.set_read_timeout(Some(Duration::from_millis(300))).expect("a socket");
+    let result = socket.peek(&mut [0]);
+    socket.set_read_timeout(usual).expect("a socket");
+    result.is_err()
+}
+
 #[test]
 fn a_woken_node_does_not_execute_the_writes_of_clients_that_have_left() {
     beside_redis(|program| {
@@ -55,10 +64,11 @@ fn a_client_that_sends_and_closes_while_the_node_is_busy_loses_nothing() {
     let mut six = start(RUSSET, PROXY);
     let port = proxy_port(&mut six);
     let script = "EVAL \"local start = os.clock() repeat until os.clock() > start + 5\" 0";
-    for (work, count) in [(script, "3"), ("DEBUG SLEEP 3", "5")] {
+    for (work, count) in [(script, "3"), ("DEBUG SLEEP 5", "5")] {
         let mut operator = Conn::new(six.tell(ENTRY, work));
-        sleep(Duration::from_millis(500));
+        six.until("the node is busy", |six| is_silent(&six.tell(ENTRY, "PING")));
         drop(send(port, "INCR b\r\nINCR b\r\n"));
+        assert!(is_silent(operator.socket().get_ref()), "the client has left while the node is busy");
         assert!(matches!(operator.line().as_deref(), Some("$-1" | "+OK")));
         six.until("the writes arrive", |six| six.get(0, "b") == count);
     }

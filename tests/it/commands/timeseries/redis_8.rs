@@ -70,11 +70,11 @@ fn a_reader_waits_for_enough_samples_or_takes_what_exists() {
         [[(int) 1 1]]
         > TS.READ a +
         [[(int) 2 2]]
-        b> TS.READ a $ BLOCK 100 5
+        b> TS.READ a $ BLOCK 100000 5
         (none)
         > TS.ADD a 3 3
         (int) 3
-        ~ 200
+        ~ 200000
         < b [[(int) 3 3]]
         ",
     ));
