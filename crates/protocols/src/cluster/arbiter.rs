@@ -66,7 +66,7 @@ impl Cluster {
         if !is_arbiter || !header.is_from_master() {
             return;
         }
-        if let Some(owner) = self.newer_owner(header) {
+        if let Some(owner) = self.other_newer_owner(sender, header) {
             self.send_update(sender, owner);
             return;
         }

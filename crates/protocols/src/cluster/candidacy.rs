@@ -99,6 +99,13 @@ impl Cluster {
 
     /// The reason to hold an election now, if there is one. A new obstacle to the election is logged.
     pub(super) fn election_reason(&mut self) -> Option<Reason> {
+        if self.master_node()?.master == Some(MYSELF) {
+            self.candidacy.log_if_new(Some(
+                "this node and its master replicate each other, as after a restore of files from before a failover. \
+                 If this persists, `russet cluster fix` promotes the node with the newest data.",
+            ));
+            return None;
+        }
         let master = self.master_node().filter(|master| master.slot_count > 0)?;
         let satisfies_in_sync_set = !self.has_in_sync_set() || self.in_sync.is_member == Some(true);
         if self.manual.can_start() {

@@ -58,7 +58,8 @@ struct Replica {
 /// A replica's record of its master's right to revoke the failover.
 #[derive(Clone, Copy, Debug)]
 struct Revocation {
-    /// The master's configuration epoch during its pause. It resumes writes only with a higher one.
+    /// The master's current epoch during its pause. It resumes writes only with a higher configuration epoch. Its own
+    /// configuration epoch is no such bound: after a restore from old files, the voters report a higher one.
     master_epoch: u64,
     /// When the master stops waiting for this replica's claim.
     at: MonoTime,
@@ -312,7 +313,7 @@ impl Cluster {
         let offset = header.repl_offset;
         replica.master_offset = Some(offset);
         if header.status.has(StatusFlags::REVOCABLE) {
-            replica.revocation = Some(Revocation { master_epoch: header.config_epoch, at: revocation_time });
+            replica.revocation = Some(Revocation { master_epoch: header.current_epoch, at: revocation_time });
         }
         log::notice(&format!("Received replication offset for paused master manual failover: {offset}"));
     }

@@ -134,10 +134,20 @@ impl Cluster {
     }
 
     /// A node that owns one of the header's slots with a higher epoch.
-    pub(super) fn newer_owner(&self, header: &Header) -> Option<NodeKey> {
+    fn newer_owner(&self, header: &Header) -> Option<NodeKey> {
+        self.newer_owners(header).next()
+    }
+
+    /// Like `newer_owner`, for a master that asks about its own claim. A master that was restored from old files has a
+    /// lower epoch than this node has recorded for it, but is not its own successor.
+    pub(super) fn other_newer_owner(&self, master: NodeKey, header: &Header) -> Option<NodeKey> {
+        self.newer_owners(header).find(|owner| *owner != master)
+    }
+
+    fn newer_owners(&self, header: &Header) -> impl Iterator<Item = NodeKey> {
         let is_newer = |node: &Node| node.is_voter() && node.config_epoch > header.config_epoch;
         let overlaps = |node: &Node| header.slots.without(&node.claimed_slots()) != header.slots;
-        self.nodes.iter().find(|(_, node)| is_newer(node) && overlaps(node)).map(|(key, _)| key)
+        self.nodes.iter().filter(move |(_, node)| is_newer(node) && overlaps(node)).map(|(key, _)| key)
     }
 
     /// Clears the `OpenVote` that this node gave to `sender`, if the sender's heartbeat shows that its election is

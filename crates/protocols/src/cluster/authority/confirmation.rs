@@ -59,7 +59,7 @@ impl Cluster {
         }
         // An open vote is one that this node gave to a replica of the sender, in an election with no known result.
         // Polling it may ping that replica for the result.
-        let may_be_replaced = self.poll_open_vote(sender) || self.newer_owner(header).is_some();
+        let may_be_replaced = self.poll_open_vote(sender) || self.other_newer_owner(sender, header).is_some();
         if may_be_replaced || self.is_void_claim(sender, header) {
             return false;
         }
@@ -69,6 +69,7 @@ impl Cluster {
         }
         // For half a node timeout, a voter now ignores FAIL messages about the sender, which may predate its return.
         node.confirmed_at = Some(self.now.mono);
+        warn_of_forgotten_slots(node, header);
         true
     }
 
@@ -115,5 +116,18 @@ impl Cluster {
         self.authority.fence = None;
         self.authority.minority_at = None;
         self.authority.was_ever_confirmed = true;
+    }
+}
+
+/// Logs the slots that a master has acquired after the files with which it has restarted were written.
+fn warn_of_forgotten_slots(master: &Node, header: &Header) {
+    let forgotten = master.slots.without(&header.slots);
+    if header.config_epoch < master.config_epoch && !forgotten.is_empty() {
+        log::warning(&format!(
+            "Node {} has restarted with an outdated nodes.conf, and no longer serves {} of its slots. Restore its \
+             newer files if they exist; otherwise assign the slots with `russet cluster fix`",
+            master.shown_with_address(),
+            forgotten.len()
+        ));
     }
 }
