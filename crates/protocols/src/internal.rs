@@ -1,4 +1,5 @@
 //! Items that Russet's other crates need, but that are excluded from the public API of the `russet` library.
 
 pub use crate::cluster::failback::FailbackFacts;
+pub use crate::cluster::replica_identity::ReplicaIdentity;
 pub use crate::replication::features::{Feature, FeatureSet};

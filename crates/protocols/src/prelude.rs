@@ -12,6 +12,7 @@ use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::failback::FailbackFacts;
 use crate::cluster::node::{Node, NodeId};
+use crate::cluster::replica_identity::ReplicaIdentity;
 use crate::cluster::wire::RunId;
 use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
@@ -29,8 +30,10 @@ russet_core::workspace_methods! {
         fn awaits_release(self: &Self, slot: Slot) -> bool;
         fn failback_target(self: &Self) -> Option<NodeId>;
         fn forgo_failback(self: &mut Self);
+        fn has_candidate(self: &Self) -> bool;
         fn has_output(self: &Self) -> bool;
         fn is_arbitrating(self: &Self) -> bool;
+        fn is_candidate(self: &Self, replica: ReplicaIdentity<'_>) -> bool;
         fn is_role_change_unasked(self: &Self) -> bool;
         fn is_replaceable(self: &Self) -> bool;
         fn end_concession(self: &mut Self) -> bool;

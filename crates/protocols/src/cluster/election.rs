@@ -267,13 +267,7 @@ impl Cluster {
     /// Is this a master with slots for which the other masters could elect a replica?
     pub(crate) fn is_replaceable(&self) -> bool {
         let has_majority_without_me = self.nodes.voter_count() > self.nodes.quorum();
-        if !self.nodes.myself().is_voter() || !has_majority_without_me {
-            return false;
-        }
-        // `PFAIL` does not disqualify a replica, because it is only this master's opinion.
-        let unfit = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
-        let mut replicas = self.nodes.iter().filter(|(_, node)| node.is_replica() && node.master == Some(MYSELF));
-        replicas.any(|(key, node)| !node.flags.has(unfit) && !self.is_loading(key))
+        self.nodes.myself().is_voter() && has_majority_without_me && self.has_candidate()
     }
 
     /// Sends the request to all nodes, once its epoch is saved. The header tells them which rules apply to the vote.

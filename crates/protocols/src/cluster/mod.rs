@@ -23,6 +23,7 @@ mod nodes_conf;
 mod open_slots;
 mod ownership;
 mod process;
+pub(crate) mod replica_identity;
 mod replica_migration;
 mod replies;
 mod settings;

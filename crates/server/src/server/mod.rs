@@ -7,6 +7,7 @@ pub(crate) mod access_feed;
 pub mod apply;
 pub(crate) mod audit;
 mod buffer_memory;
+mod candidates;
 pub(crate) mod capacity;
 pub mod certificates;
 pub mod client;

@@ -11,7 +11,6 @@
 //! Deliberately absent: file calls that block the event loop (`reactor::file_calls`). Called by `node`.
 
 use crate::base::log;
-use crate::cluster::node::NodeFlags;
 use crate::config::AppendFsync;
 use crate::dispatch::unsynced;
 use crate::persistence::aof::Trust;
@@ -35,8 +34,9 @@ pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
         return;
     }
     server.ext_mut().disk_stall.error = error;
+    // A replica whose disk is failing disconnects, and starts no election. Silence would then only take the cluster down.
     let awaits_replacement =
-        has_lasting_error(server) && has_online_candidate(server) && !is_leaving_gracefully(server);
+        has_lasting_error(server) && server.has_online_candidate() && !is_leaving_gracefully(server);
     let wait = current_wait(server, nodes_conf);
     let is_stalled = wait.is_some_and(|wait| server.now.mono.since(wait.since) > STALL_US);
     let is_silent = (is_stalled || awaits_replacement) && has_eligible_replica(server);
@@ -124,17 +124,6 @@ fn current_error(server: &Server) -> Option<AofError> {
     let error = previous?;
     let is_repaired = aof.syncing_since.is_none() || aof.released > error.last_epoch;
     if is_repaired { None } else { Some(error) }
-}
-
-/// Is a replica connected that is not flagged `nofailover`? A replica whose disk is failing disconnects, and starts no
-/// election. Silence would then only take the cluster down.
-fn has_online_candidate(server: &Server) -> bool {
-    let Some(cluster) = &server.cluster else { return false };
-    server.replication.replicas.iter().any(|(_, replica)| {
-        let node = cluster.nodes().iter().find(|(_, node)| replica.node_id == node.id.as_bytes());
-        let refuses_failover = node.is_some_and(|(_, node)| node.flags.has(NodeFlags::NOFAILOVER));
-        replica.is_online() && !refuses_failover
-    })
 }
 
 /// Is a graceful failover in progress, which needs this master's bus packets?

@@ -28,7 +28,7 @@ use crate::base::log;
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, NodeFlags, NodeId};
+use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
@@ -365,39 +365,29 @@ fn handle_syncslots(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
 }
 
 /// Whether the replicas have acknowledged the propagation offset `offset`. The acknowledgement was requested at
-/// `since`. Only online replicas that the cluster has not flagged as failed count.
+/// `since`. If any replica could be elected, one such candidate must have acknowledged.
 fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
-    let online = server.working_replicas().count();
     let offset = server.replication.offset_of(offset);
-    let acknowledged = server.working_replicas().filter(|replica| replica.ack_offset >= offset).count();
-    if online == 0 {
-        // Without an online replica, the keys are safe only if no disconnected replica could be elected without them.
-        return !has_electable_replica(server);
+    let has_acknowledged = |replica: &Replica| replica.is_online() && replica.ack_offset >= offset;
+    if server.has_candidate() && !server.attached_candidates().any(has_acknowledged) {
+        return false;
     }
     // A stalled replica delays the import only briefly if another replica has acknowledged.
     let has_waited = server.now.mono.since(since) >= LAG_US_MAX;
-    acknowledged == online || (has_waited && acknowledged > 0)
-}
-
-/// Does the cluster know a running replica of this master that has data, and could therefore replace it?
-fn has_electable_replica(server: &Server) -> bool {
-    let Some(cluster) = &server.cluster else { return false };
-    let disqualifying = NodeFlags::FAIL.or(NodeFlags::NOFAILOVER);
-    cluster.nodes().replicas_of(MYSELF).any(|(key, node)| !node.flags.has(disqualifying) && !cluster.is_loading(key))
+    server.working_replicas().all(has_acknowledged) || (has_waited && server.working_replicas().any(has_acknowledged))
 }
 
 /// Asks each source to pause writes once the replicas have its snapshot, so that no writer waits while a replica
-/// catches up. After `CATCH_UP_US_MAX` it asks anyway, unless no replica is online although one could be elected. The
+/// catches up. After `CATCH_UP_US_MAX` it asks anyway, unless all replicas that could be elected are offline. The
 /// import then waits for a full sync in progress, or is aborted.
 pub(crate) fn ask_for_pause(server: &mut Server) {
     let is_due =
         |(since, offset)| is_replicated(server, offset, since) || server.now.mono.since(since) >= CATCH_UP_US_MAX;
     let due = server.slot_moves.imports.iter().filter(|(_, import)| import.loaded.is_some_and(is_due));
     for number in due.map(|(number, _)| *number).collect::<Vec<_>>() {
-        let replicas = &server.replication.replicas;
-        if server.working_replicas().next().is_none() && has_electable_replica(server) {
+        if server.has_candidate() && !server.has_online_candidate() {
             // Wait for a full sync in progress; the source still serves writes.
-            let is_any_syncing = replicas.attached().any(|(_, replica)| !replica.is_online());
+            let is_any_syncing = server.attached_candidates().next().is_some();
             if !is_any_syncing {
                 abort(&mut MigrationContext::of(server), number, NO_REPLICA);
             }
