@@ -2,8 +2,9 @@
 //! masters where they were.
 //!
 //! Only this *stand-in* remembers the former master, in nodes.conf. It forgets that node when its own role changes, after
-//! `EXPIRY_US`, and once the node has been silent for so long that Redis would have replaced it too. Both periods begin
-//! again when the stand-in restarts. Otherwise it asks the node to start a manual failover with short timeouts.
+//! `EXPIRY_US`, and once the node has been silent for so long that Redis would have replaced it too. After a restart of
+//! the stand-in, the expiry begins again, and silence counts only once the node has been heard. Unless the stand-in
+//! forgets the node, it asks it to start a manual failover with short timeouts.
 //! Deliberately absent: the state of replication and of slot migrations, which the server reports to `step_failback`.
 //!
 //! ```text
@@ -202,7 +203,10 @@ impl Cluster {
         let Some(former) = self.failback.former else { return };
         let Some(node) = self.nodes.get(former.key) else { return };
         let window_us = self.settings.contact_timeout_us().max(u64::from(window_ms) * 1000);
-        let why = if self.now.mono.since(node.data_received) > window_us {
+        // Only the target of a failback from nodes.conf can be unheard. Its host may boot much later than this one,
+        // and Redis would not have elected a replica that has restarted too.
+        let is_away = node.process.is_heard && self.now.mono.since(node.data_received) > window_us;
+        let why = if is_away {
             format!("it has been away for more than {} ms (see cluster-failback-window)", window_us / 1000)
         } else if self.now.mono > former.expires_at {
             "the failback could not start within ten minutes".to_owned()
