@@ -1,13 +1,12 @@
 //! Replica migration: a spare replica moves to a master that has none left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Cluster;
-use super::node::{MYSELF, Node, NodeFlags, NodeKey};
+use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use crate::base::log;
-use crate::base::time::Now;
 
-/// How long a master must be without replicas. A replica that merely restarts is back by then.
+/// How long a master must be without replicas after their node timeout, as in Redis.
 const ORPHANED_US: u64 = 5_000_000;
 
 impl Cluster {
@@ -20,7 +19,7 @@ impl Cluster {
         }
         let is_due = |node: &Node| node.orphaned_since.is_some_and(|since| self.now.mono.since(since) > ORPHANED_US);
         let Some((key, orphan)) = self.nodes.iter().find(|(_, node)| is_due(node)) else { return };
-        if self.expects_former_master(key) || !self.is_chosen_spare(&replica_counts) {
+        if !self.is_chosen_spare(&replica_counts) {
             return;
         }
         log::notice(&format!("Migrating to orphaned master {}", orphan.shown()));
@@ -42,10 +41,12 @@ impl Cluster {
 
     /// Records since when each other master has been without a working replica.
     fn track_orphans(&mut self, replica_counts: &BTreeMap<NodeKey, usize>) {
+        let expecting = self.shards_expecting_replica();
         for (key, node) in self.nodes.others_mut() {
             // `MIGRATE_TO` marks a master that has had replicas, or has joined a cluster with some.
             let wants_replica = node.is_voter() && node.flags.has(NodeFlags::MIGRATE_TO);
-            let is_orphan = wants_replica && !node.flags.has(NodeFlags::FAIL) && !replica_counts.contains_key(&key);
+            let has_replica = replica_counts.contains_key(&key) || expecting.contains(&node.shard_id);
+            let is_orphan = wants_replica && !node.flags.has(NodeFlags::FAIL) && !has_replica;
             if is_orphan {
                 node.orphaned_since.get_or_insert(self.now.mono);
             } else {
@@ -67,17 +68,18 @@ impl Cluster {
         chosen.is_some_and(|(key, _)| key == MYSELF)
     }
 
-    /// Has another master in the shard of `master` answered within the node timeout? Such a node was replaced by a
-    /// failover before its timeout, and is likely to return as a replica, so the shard needs no spare one.
-    fn expects_former_master(&self, master: NodeKey) -> bool {
-        let shard_id = self.nodes.get(master).map(|master| master.shard_id);
-        let is_recent = |pong: Now| self.now.mono.since(pong.mono) < self.settings.node_timeout_us();
-        self.nodes.iter().any(|(key, node)| {
-            key != master
-                && node.is_master()
-                && Some(node.shard_id) == shard_id
-                && node.pong_received.is_some_and(is_recent)
-        })
+    /// The shards in which a replica or a replaced master has been silent for less than the node timeout. Such a node is
+    /// flagged as soon as it exits, but Redis would still count on its return.
+    fn shards_expecting_replica(&self) -> BTreeSet<NodeId> {
+        let mut shards = BTreeSet::new();
+        for (_, node) in self.nodes.iter().filter(|(_, node)| !node.is_voter()) {
+            let silence_us = node.ping_sent.map_or(0, |ping| self.now.mono.since(ping.mono));
+            if silence_us < self.settings.node_timeout_us() {
+                let master = node.master.and_then(|key| self.nodes.get(key));
+                shards.insert(master.unwrap_or(node).shard_id);
+            }
+        }
+        shards
     }
 }
 
