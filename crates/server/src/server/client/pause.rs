@@ -87,10 +87,10 @@ impl Server {
             Some((before, before_writes_only)) => (before.max(until), writes_only && before_writes_only),
             None => (until, writes_only),
         });
-        let was_paused = self.pause.until.is_some();
+        let has_pause_ended = self.pause.until.is_some_and(|until| until <= now);
         self.pause.follow(now);
-        if was_paused && self.pause.until.is_none() {
-            // All pauses have expired, this one included. Only `follow_pause` resumes the clients that wait.
+        if has_pause_ended {
+            // Only `follow_pause` retries the clients that wait. The new pause may not apply to them.
             self.pause.until = Some(now);
         }
         self.update_write_restrictions();
