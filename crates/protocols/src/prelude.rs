@@ -42,6 +42,7 @@ russet_core::workspace_methods! {
         fn note_held_packets(self: &mut Self, has_held_packets: bool);
         fn note_pinning_conflict(self: &mut Self);
         fn predecessor(self: &Self) -> Option<NodeId>;
+        fn queue_shutdown_failover(self: &mut Self, queue_us_max: u64);
         fn set_silent(self: &mut Self, now: MonoTime, is_silent: bool);
         fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);
         fn take_import_claim(self: &mut Self) -> bool;

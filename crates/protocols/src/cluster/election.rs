@@ -4,15 +4,15 @@
 //! ```text
 //! Idle ── `candidacy` has a reason ──> Planned ── the delay has passed ──> Asked ── a majority votes ──> master
 //!   ^                                                                        │
-//!   └──────────────────────────── the attempt times out ─────────────────────┘
+//!   └───────── the attempt times out, or another node wins its epoch ────────┘
 //! ```
 //!
 //! Any change of the reason restarts the election from `Idle`.
 //!
 //! The replica with the newest data should win, so each replica's delay grows with its rank: the number of siblings
 //! ahead of it. Siblings that know of the failure report it in their headers, with their offsets. Once all have, the
-//! best-ranked replica need not wait. If several masters fail together, their replicas would split the votes of one
-//! epoch, so these elections are staggered.
+//! best-ranked replica need not wait. If several masters fail or pause together, their replicas would split the votes
+//! of one epoch, so these elections are staggered.
 //!
 //! A failover is *early* if it replaces a master before the node timeout. The winner then *stands in* for that master,
 //! and returns the role later (`failback`). A graceful failover is *revocable* if the paused master may abort it, and
@@ -55,14 +55,14 @@ enum Phase {
     /// The replica waits for its election delay to pass.
     Planned { since: MonoTime, jitter_us: u64 },
     /// The replica has requested votes in this epoch.
-    Asked { epoch: u64, until: MonoTime, votes: BTreeSet<NodeKey> },
+    Asked { epoch: u64, since: MonoTime, until: MonoTime, votes: BTreeSet<NodeKey> },
 }
 
 /// The state of this replica's election attempts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Election {
     phase: Phase,
-    /// The number of attempts that failed to win a majority.
+    /// The number of attempts that have timed out.
     attempts: u32,
     reason: Option<Reason>,
     /// Whether the vote requests still wait for this node's own write of nodes.conf.
@@ -99,6 +99,10 @@ impl Cluster {
         }
         let Some(reason) = reason else { return };
         let now = self.now.mono;
+        if let Some(epoch) = self.lost_epoch() {
+            log::notice(&format!("Another node has won the election for epoch {epoch}; retrying"));
+            self.election.phase = Phase::Idle;
+        }
         let vote_timeout_us = self.vote_timeout_us();
         if let Phase::Asked { until, epoch, .. } = &mut self.election.phase {
             // The timeout runs from when the requests are sent. A new attempt would only wait for the disk again.
@@ -119,7 +123,7 @@ impl Cluster {
         }
         if let Phase::Planned { since, jitter_us } = self.election.phase {
             let start = match reason {
-                Reason::Manual if self.election.attempts == 0 => now,
+                Reason::Manual if self.election.attempts == 0 => since.plus_us(self.graceful_stagger_us(master_key)),
                 // Candidates of several shards that have split the votes of one epoch must not collide again.
                 Reason::Manual => since.plus_us(jitter_us),
                 _ => self.election_start(master_key, since, jitter_us),
@@ -130,6 +134,17 @@ impl Cluster {
                 self.ask_for_votes(master_key, reason);
             }
         }
+    }
+
+    /// The epoch of the current attempt, if another node has won it and a retry can succeed at once. A higher epoch
+    /// proves no loss, because this node's votes may be waiting for the voters' disks.
+    fn lost_epoch(&self) -> Option<u64> {
+        let Phase::Asked { epoch, since, .. } = self.election.phase else { return None };
+        let voters = || self.nodes.iter().map(|(_, node)| node).filter(|node| node.is_voter());
+        let has_won = |node: &Node| node.config_epoch == epoch && node.promoted_at.is_some_and(|at| at >= since);
+        // A Redis master that has voted for this node refuses its shard's next requests for two node timeouts.
+        let votes_again = |node: &Node| node.process.status.is_from_russet();
+        (voters().any(has_won) && voters().all(votes_again)).then_some(epoch)
     }
 
     /// Asks the other nodes whether they have seen the master exit, until the node timeout makes that irrelevant. An
@@ -221,6 +236,19 @@ impl Cluster {
         earlier.count() as u64 * STAGGER_US
     }
 
+    /// The delay of a graceful failover's election while other masters have paused for theirs. The order is that of
+    /// the masters' IDs. The first interval is left to a candidate that has not heard of the other pauses.
+    fn graceful_stagger_us(&self, master: NodeKey) -> u64 {
+        let Some(master) = self.nodes.get(master) else { return 0 };
+        let is_paused = |node: &&Node| node.is_voter() && node.process.status.has(StatusFlags::REVOCABLE);
+        let paused = || self.nodes.iter().map(|(_, node)| node).filter(is_paused);
+        if paused().all(|node| node.id == master.id) {
+            return 0;
+        }
+        let earlier_count = paused().filter(|node| node.id < master.id).count() as u64;
+        (earlier_count + 1) * STAGGER_US
+    }
+
     /// The other replicas of this replica's master that might take over. In an early election, only those count that
     /// announce an early election of their own.
     fn siblings(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
@@ -245,7 +273,7 @@ impl Cluster {
         let epoch = self.current_epoch;
         debug_assert!(self.last_vote_epoch < epoch, "a candidate has not voted in the epoch of its election");
         let until = self.now.mono.plus_us(self.vote_timeout_us());
-        self.election.phase = Phase::Asked { epoch, until, votes: BTreeSet::new() };
+        self.election.phase = Phase::Asked { epoch, since: self.now.mono, until, votes: BTreeSet::new() };
         self.wake_at(until);
         self.mark_changed(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));

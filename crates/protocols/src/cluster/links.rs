@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
-use super::wire::{self, Body, Header, Kind, MessageFlags, Packet, RunId, StatusFlags};
+use super::wire::{self, Body, Header, Kind, MessageFlags, Packet, RunId};
 use super::{Cluster, Output, link_id};
 use crate::base::link::{LinkEnd, LinkId};
 use crate::base::log;
@@ -484,9 +484,6 @@ impl Cluster {
         }
         // `PAUSED` declares `repl_offset` final for a manual failover.
         let is_paused = self.manual.has_sent_offset() && self.local.is_paused;
-        let mut status = self.own_status();
-        // A master that has paused for a graceful failover announces whether it may still abort that failover.
-        status.flags = status.flags.or_if(StatusFlags::REVOCABLE, self.manual.dispute().is_some());
         let paused = if is_paused { MessageFlags::PAUSED } else { MessageFlags::default() };
         Header {
             sender: myself.id,
@@ -502,7 +499,7 @@ impl Cluster {
             flags,
             is_cluster_down: !self.state.is_ok,
             message_flags: paused.or(MessageFlags::EXTENSIONS),
-            status,
+            status: self.own_status(),
         }
     }
 

@@ -195,6 +195,7 @@ impl Cluster {
             .or_if(StatusFlags::SYNC_REPLICATION, true)
             .or_if(StatusFlags::ARBITRATES, true)
             .or_if(StatusFlags::EXCLUDED, self.in_sync.is_excluded)
+            .or_if(StatusFlags::REVOCABLE, self.manual.dispute().is_some())
             .or_if(StatusFlags::ELECTING, self.election.is_counting_votes())
             .or_if(StatusFlags::EARLY_CANDIDATE, self.election.is_early());
         Status { flags, run: Some(self.run), master_run: None }

@@ -6,6 +6,9 @@
 //!                                                              └────────────┘ it does not start, or disconnects
 //! ```
 //!
+//! Masters that shut down together fail over in the order of their IDs, and keep serving until then. Simultaneous
+//! elections would split the votes while writes are paused.
+//!
 //! The attempt is aborted without a majority, when no replica is left, or when a started failover times out.
 //!
 //! If the outcome of an aborted failover is unknown, the other masters settle that *dispute* in an `arbitration`. In a
@@ -40,6 +43,8 @@ pub(super) struct ShutdownFailover {
     /// The end of the initial wait, and later the deadline for the last replica asked to start its failover.
     until: MonoTime,
     began: MonoTime,
+    /// How long after `began` this master still lets other masters fail over first.
+    queue_us_max: u64,
     /// Does the successor keep its role when this node returns?
     is_final: bool,
 }
@@ -62,7 +67,8 @@ impl Cluster {
         if self.nodes.myself().is_voter() && self.has_linked_majority() && self.best_successor(&asked).is_some() {
             let began = now.mono;
             let until = now.mono.plus_us(JOINT_STOP_US);
-            self.manual.shutdown_failover = Some(ShutdownFailover { asked, last: None, until, began, is_final: false });
+            self.manual.shutdown_failover =
+                Some(ShutdownFailover { asked, last: None, until, began, queue_us_max: 0, is_final: false });
             // An open link does not show that its node still runs, so no replica is asked until a majority of the
             // voters (the masters with slots) has answered.
             let voters: Vec<NodeKey> =
@@ -73,6 +79,13 @@ impl Cluster {
             self.wake_at(now.mono);
         }
         self.is_handing_over()
+    }
+
+    /// Lets the failover that `hand_over` has started wait for those of other masters, for at most this time.
+    pub(crate) fn queue_shutdown_failover(&mut self, queue_us_max: u64) {
+        if let Some(failover) = &mut self.manual.shutdown_failover {
+            failover.queue_us_max = queue_us_max;
+        }
     }
 
     /// Makes the failover that `hand_over` has started permanent: no failback follows.
@@ -131,7 +144,7 @@ impl Cluster {
             self.abort_pause();
             return;
         }
-        if !has_answers || self.is_current_wait_running(&failover) {
+        if !has_answers || self.is_current_wait_running(&failover) || self.is_queued(&failover) {
             // `until` may have passed while the wait continues. In that case, poll.
             self.wake_at(failover.until.max(self.now.mono.plus_us(POLL_US)));
             self.manual.shutdown_failover = Some(failover);
@@ -157,6 +170,23 @@ impl Cluster {
         }
         // Once the replica has started its failover, this master is paused and the timeout in `manual` applies instead.
         self.manual.is_master_paused() || self.now.mono < failover.until
+    }
+
+    /// Does this master wait for the failover of another one that is shutting down? That failover lasts until the other
+    /// master has conceded.
+    fn is_queued(&self, failover: &ShutdownFailover) -> bool {
+        if failover.last.is_some() || self.now.mono.since(failover.began) >= failover.queue_us_max {
+            return false;
+        }
+        let has_successor = |master: &Node| {
+            let mut members = self.nodes.iter().filter(|(_, node)| node.shard_id == master.shard_id);
+            members.any(|(key, node)| can_take_over(node) && self.is_available(key, node))
+        };
+        let own_id = self.nodes.myself().id;
+        self.nodes.iter().any(|(_, node)| {
+            let is_leaving = node.process.inbound_flags.has(StatusFlags::SHUTTING_DOWN) && self.is_linked(node);
+            node.is_master() && node.id < own_id && is_leaving && has_successor(node)
+        })
     }
 
     /// Asks the best remaining replica to take over, and stores the attempt. Returns false if no replica is left.
