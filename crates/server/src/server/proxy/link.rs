@@ -16,9 +16,11 @@ use crate::base::log;
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
-use crate::cluster::node::{NodeId, NodeKey};
+use crate::cluster::node::{Address, Node, NodeId, NodeKey};
+use crate::cluster::wire::RunId;
 use crate::config::Config;
 use crate::keyspace::DbIndex;
+use crate::prelude::*;
 use crate::resp::Proto;
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;
@@ -112,6 +114,10 @@ pub(super) enum Failure {
 
 pub(super) struct Link {
     pub node: NodeKey,
+    /// The node's address when the link was opened.
+    address: Address,
+    /// The node's process when the link was opened.
+    run: Option<RunId>,
     pub identity: Rc<Identity>,
     /// When a byte last arrived, or the link stopped being idle.
     pub active_at: MonoTime,
@@ -180,7 +186,7 @@ impl Identity {
 }
 
 impl Link {
-    pub fn new(view: View<'_>, node: NodeKey, id: NodeId, identity: Rc<Identity>, charge: Charge) -> Link {
+    pub fn new(view: View<'_>, key: NodeKey, node: &Node, identity: Rc<Identity>, charge: Charge) -> Link {
         let config = view.config;
         let mut handshake = Vec::new();
         let mut awaited = VecDeque::new();
@@ -189,7 +195,7 @@ impl Link {
         }
         let db = identity.db.0.to_string();
         let mut hello: Vec<&[u8]> =
-            vec![b"_PROXY", b"HELLO", PROTOCOL_VERSION, id.as_bytes(), &identity.user, db.as_bytes()];
+            vec![b"_PROXY", b"HELLO", PROTOCOL_VERSION, node.id.as_bytes(), &identity.user, db.as_bytes()];
         let options = [
             ("PINNED", identity.pinned.is_some()),
             ("RESP3", identity.proto == Proto::Resp3),
@@ -201,7 +207,9 @@ impl Link {
         write_command(&mut handshake, &hello);
         awaited.push_back(Awaited::Hello);
         Link {
-            node,
+            node: key,
+            address: node.address.clone(),
+            run: node.run_id(),
             identity,
             active_at: view.now,
             doubted_since: None,
@@ -209,7 +217,7 @@ impl Link {
             lane: Lane::Shared,
             application: Some(Rc::default()),
             census_commands: CENSUS_COMMANDS,
-            had_slots: view.nodes.get(node).is_some_and(|node| node.slot_count > 0),
+            had_slots: node.slot_count > 0,
             is_dirty: false,
             is_ready: false,
             fenced: BTreeSet::new(),
@@ -232,6 +240,12 @@ impl Link {
             socket_bytes: SOCKET_BYTES + if config.tls_cluster { TLS_SESSION_BYTES } else { 0 },
             charge,
         }
+    }
+
+    /// Has the node restarted at another address? A dead machine does not close its links. A process that merely
+    /// announces a new address still answers on them.
+    pub fn is_outdated(&self, view: View<'_>) -> bool {
+        view.nodes.get(self.node).is_some_and(|node| node.run_id() != self.run && node.address != self.address)
     }
 
     pub fn is_idle(&self) -> bool {

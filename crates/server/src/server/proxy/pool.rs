@@ -85,7 +85,9 @@ impl Pool {
         let node = view.nodes.get(key).filter(|node| !node.is_suspect())?;
         let group = self.groups.entry((key, identity.clone())).or_default();
         if let Some(number) = if lane == Lane::Shared { group.shared } else { group.idle.pop() } {
-            return Some(number);
+            // The next `check` reports an outdated link, and the request waits until then.
+            let is_outdated = self.links.get(&number).is_some_and(|link| link.is_outdated(view));
+            return if is_outdated { None } else { Some(number) };
         }
         if lane != Lane::Shared && self.links.len() >= view.config.maxclients as usize {
             return None;
@@ -96,7 +98,7 @@ impl Pool {
         let number = self.last_number;
         self.actions.push(peer::connect(view.config, id(number), if key == MYSELF { &own } else { &node.address })?);
         let charge = self.ledger.charge_to(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
-        self.links.insert(number, Box::new(Link::new(view, key, node.id, identity.clone(), charge)));
+        self.links.insert(number, Box::new(Link::new(view, key, node, identity.clone(), charge)));
         if lane == Lane::Shared {
             group.shared = Some(number);
         }
@@ -200,6 +202,7 @@ impl Pool {
             link.doubted_since = is_doubted.then(|| link.doubted_since.unwrap_or(view.now));
             if link.doubted_since.is_some_and(|since| view.now.since(since.max(link.active_at)) >= GRACE_US)
                 || !link.is_ready && view.now.since(link.active_at) >= HANDSHAKE_US
+                || link.is_outdated(view)
             {
                 dead.push(number);
             }
