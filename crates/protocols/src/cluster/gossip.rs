@@ -745,12 +745,15 @@ impl Cluster {
         if is_known {
             return;
         }
+        let has_new_shard_id = node.shard_id != shard_id;
         node.hostname = hostname;
         node.human_name = human_name;
         node.client_address = client;
         node.shard_id = shard_id;
         if self.nodes.myself().master == Some(sender) {
             self.nodes.myself_mut().shard_id = shard_id;
+        } else if has_new_shard_id {
+            self.follow_if_successor(sender);
         }
         self.mark_changed(SaveNeed::Lazy);
     }

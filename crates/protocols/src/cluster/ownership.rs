@@ -229,6 +229,15 @@ impl Cluster {
         self.nodes.get(owner).is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
     }
 
+    /// Handles the shard ID of a node whose claim may have arrived first. That claim looked like a slot migration, but
+    /// was a failover if the node belongs to this shard.
+    pub(super) fn follow_if_successor(&mut self, key: NodeKey) {
+        let shard_id = self.nodes.myself().shard_id;
+        if self.nodes.get(key).is_some_and(|node| node.is_voter() && node.shard_id == shard_id) {
+            self.follow_if_emptied(key);
+        }
+    }
+
     /// Replicates another master if this node, or its master, has just lost its last slot to `claimer`.
     fn follow_if_emptied(&mut self, claimer: NodeKey) {
         let Some(master) = self.nodes.my_master().and_then(|key| self.nodes.get(key)) else { return };
