@@ -435,6 +435,10 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     if !replid.eq_ignore_ascii_case(&cx.server.replication.replid) {
         return Err(CommandError::err("PSYNC FAILOVER replid must match my replid."));
     }
+    // Only the cluster changes its nodes' roles. Redis accepts the request too, and then returns to its master.
+    if cx.server.cluster.is_some() {
+        return Ok(());
+    }
     sync_replication::check_member(cx.server, "FAILOVER TAKEOVER")?;
     log::unlimited_warning(&format!("Failover request received for replid {replid}."));
     replica::promote(cx.server);
