@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::cluster::failback::FailbackFacts;
 use crate::cluster::node::{Node, NodeId};
 use crate::cluster::replica_identity::ReplicaIdentity;
+use crate::cluster::slots::SlotSet;
 use crate::cluster::wire::RunId;
 use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
@@ -46,6 +47,9 @@ russet_core::workspace_methods! {
         fn set_silent(self: &mut Self, now: MonoTime, is_silent: bool);
         fn step_failback(self: &mut Self, now: Now, facts: FailbackFacts);
         fn take_import_claim(self: &mut Self) -> bool;
+        fn try_claim_slots(self: &mut Self, now: Now, slots: &SlotSet) -> bool;
+        fn try_renew_claim(self: &mut Self, now: Now) -> bool;
+        fn try_take_slots_back(self: &mut Self, now: Now, asked: MonoTime) -> bool;
         fn unsent_bytes(self: &Self) -> usize;
     }
     DiskQueueMethods for DiskQueue {

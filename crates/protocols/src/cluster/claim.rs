@@ -1,6 +1,8 @@
 //! Ownership changes for atomic slot migration, which does not use the open slots of CLUSTER SETSLOT.
 //!
 //! A *claim* is a master's slots with its configuration epoch. The *voters* are the masters with slots.
+//!
+//! The server raises an epoch only through the `try_` functions, which apply the rule of `authority`.
 
 use super::node::MYSELF;
 use super::slots::SlotSet;
@@ -10,6 +12,29 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
+    /// Calls `claim_slots`, unless this master may have been replaced. Returns whether it did.
+    pub(crate) fn try_claim_slots(&mut self, now: Now, slots: &SlotSet) -> bool {
+        let is_allowed = self.may_raise_epoch(now);
+        if is_allowed {
+            self.claim_slots(now, slots);
+        }
+        is_allowed
+    }
+
+    /// Calls `renew_claim`, unless this master may have been replaced. Returns whether it did.
+    pub(crate) fn try_renew_claim(&mut self, now: Now) -> bool {
+        let is_allowed = self.may_raise_epoch(now);
+        if is_allowed {
+            self.renew_claim(now);
+        }
+        is_allowed
+    }
+
+    /// Like `take_slots_back`, but also fails if this master may have been replaced.
+    pub(crate) fn try_take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
+        self.may_raise_epoch(now) && self.take_slots_back(now, asked)
+    }
+
     /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved. The
     /// caller must have checked `is_up_to_date`, as for `renew_claim` and `take_slots_back`.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {

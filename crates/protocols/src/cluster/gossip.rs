@@ -534,6 +534,9 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(key) else { return };
         let ping = node.ping_sent.take();
         node.pong_received = Some(now);
+        if let Some(ping) = ping {
+            node.answered_ping_at = ping.mono;
+        }
         // Reset the counts of refused and of failed connection attempts.
         node.refusals = 0;
         node.misses = 0;

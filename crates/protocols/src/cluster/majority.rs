@@ -25,6 +25,11 @@ impl Cluster {
         self.has_majority(|_, node| node.pong_received.is_some_and(|pong| pong.mono >= since))
     }
 
+    /// Has a majority answered a ping that was sent at or after this time?
+    pub(super) fn has_majority_answered_ping(&self, sent_since: MonoTime) -> bool {
+        self.has_majority(|_, node| node.answered_ping_at >= sent_since)
+    }
+
     /// Could a majority vote now?
     pub(super) fn has_linked_majority(&self) -> bool {
         self.has_majority(|key, node| !node.is_suspect() && self.is_available(key, node))

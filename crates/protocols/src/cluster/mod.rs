@@ -674,6 +674,7 @@ impl Cluster {
     /// Panics if the state is inconsistent.
     pub fn check_invariants(&self) {
         self.nodes.check_invariants();
+        self.check_authority_invariants();
         let myself = self.nodes.myself();
         assert!(myself.is_master() != myself.is_replica(), "a node is a master or a replica");
         assert!(myself.is_master() || myself.slot_count == 0, "a replica owns slots");

@@ -199,6 +199,8 @@ pub struct Node {
     /// When the outstanding ping was sent.
     pub ping_sent: Option<Now>,
     pub pong_received: Option<Now>,
+    /// When the last ping that the node has answered was sent.
+    pub(super) answered_ping_at: MonoTime,
     /// When the node last sent anything.
     pub data_received: MonoTime,
     /// When the node last answered another node, according to gossip.
@@ -279,6 +281,7 @@ impl Node {
             created: now,
             ping_sent: None,
             pong_received: None,
+            answered_ping_at: MonoTime(0),
             data_received: now,
             answered_others: MonoTime(0),
             failed_at: now,

@@ -93,7 +93,9 @@ impl Cluster {
         // and the earliest automatic failover.
         let pong_age_us_max = self.settings.contact_timeout_us() / 4 * 3;
         let since = MonoTime(now.mono.0.saturating_sub(pong_age_us_max));
-        self.first_doubt(now.mono).is_none() && self.has_majority_answered(since)
+        // The pongs that this node read on waking may have waited for the whole freeze.
+        let has_fresh_answers = self.authority.woke_at.is_none_or(|at| self.has_majority_answered_ping(at));
+        self.first_doubt(now.mono).is_none() && self.has_majority_answered(since) && has_fresh_answers
     }
 
     /// Whether this master may claim slots: a majority of the masters is answering it, and it cannot have a successor.
@@ -120,6 +122,13 @@ impl Cluster {
     pub(super) fn note_waking(&mut self) {
         if self.is_waking(self.now.mono) {
             self.authority.woke_at = Some(self.now.mono);
+        }
+    }
+
+    pub(super) fn check_authority_invariants(&self) {
+        if self.is_arbitrating() {
+            assert!(self.nodes.myself().is_master(), "only a master arbitrates");
+            assert!(!self.manual.is_master_paused(), "an arbitration excludes the pause of a manual failover");
         }
     }
 

@@ -31,6 +31,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{DbIndex, OnDue};
+use crate::prelude::*;
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
@@ -663,11 +664,11 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     debug_assert!(import.complete.is_some(), "all keys arrive before their slots are claimed");
     let slots = import.about.slots.clone();
     let Some(cluster) = &mut cx.cluster else { return };
-    if !cluster.is_up_to_date(now) {
+    let is_claimed = cluster.try_claim_slots(now, &slots);
+    if !is_claimed {
         abort(cx, number, NO_MAJORITY);
         return;
     }
-    cluster.claim_slots(now, &slots);
     finish(cx, number, MoveState::Success, "");
 }
 

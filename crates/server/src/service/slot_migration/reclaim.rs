@@ -3,6 +3,7 @@
 
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
+use crate::prelude::*;
 use crate::server::Server;
 use crate::server::slot_migration::Export;
 
@@ -40,7 +41,7 @@ pub(super) fn reclaim_if_unclaimed(server: &mut Server, number: u64, granted_at:
         return;
     }
     // If a majority has answered, this takes a new epoch, which wins against a claim that the target has not announced.
-    let is_taken_back = cluster.take_slots_back(now, answers_since);
+    let is_taken_back = cluster.try_take_slots_back(now, answers_since);
     if is_taken_back {
         abort(server, number, UNPAUSED_EARLY);
     } else {

@@ -13,6 +13,7 @@
 use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
+use crate::prelude::*;
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep, Version};
 use crate::server::Server;
 use crate::server::slot_migration::{MoveState, SlotMigration, SlotMigrations};
@@ -301,15 +302,21 @@ fn claim_slots(cx: &mut SyncContext<'_>) {
         }
     }
     if !missing.is_empty() {
-        cluster.claim_slots(now, &missing);
+        let is_claimed = cluster.try_claim_slots(now, &missing);
+        if !is_claimed {
+            return;
+        }
     }
     // When the last `Taken` entry is gone, make sure that this master's claim has the highest config epoch, because a
     // replica of the source may have been elected meanwhile. The voters have reported that replica's epoch by now.
     let has_last_transfer_ended = sync.transfers.had_taken && taken.is_none();
-    sync.transfers.had_taken = taken.is_some();
     if has_last_transfer_ended {
-        cluster.renew_claim(now);
+        let is_renewed = cluster.try_renew_claim(now);
+        if !is_renewed {
+            return;
+        }
     }
+    sync.transfers.had_taken = taken.is_some();
 }
 
 /// Notifies the targets of offers that the newly committed record has removed. They would otherwise find out only by
