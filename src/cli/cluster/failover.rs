@@ -5,7 +5,7 @@ use clap::Args;
 use super::join;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
-use crate::admin::{Result, bail};
+use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::output::{Outcome, note};
 use crate::cli::session::{Deadline, Session};
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Arguments {
     /// The replica to promote, or a master to replace with its most up-to-date replica
     #[arg(value_name = "ADDR")]
     pub(super) node: Endpoint,
-    /// Do nothing if ADDR already is a master, so that the command can be repeated
+    /// Keep the role if ADDR already is a master, so that the command can be repeated
     #[arg(long)]
     promote: bool,
     /// Do not wait for an unreachable master; writes that the replica lacks are lost
@@ -40,6 +40,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let replica = if !node.member.is_master() {
         node
     } else if arguments.promote || arguments.force {
+        if let Some(former_master) = failback_target(&survey, node) {
+            return cancel_failback(session, node, former_master).await;
+        }
         return Ok(Outcome::message(format!("{address} already is a master.")).with("master", address.to_string()));
     } else {
         let connected = survey.replicas_of(node).filter(|replica| replica.is_link_up());
@@ -83,6 +86,47 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     promote(session, replica, master, &command).await?;
     Ok(Outcome::message(format!("{} is now the master.", replica.address)).with("master", replica.address.to_string()))
+}
+
+/// The former master to which `node` is going to return its role.
+pub(super) fn failback_target<'a>(survey: &'a Survey, node: &Node) -> Option<&'a Node> {
+    survey.node(node.info.0.get("cluster_failback_to")?)
+}
+
+/// Makes a stand-in's role permanent. A failback that has already begun completes, and is then reversed.
+async fn cancel_failback(session: &Session<'_>, stand_in: &Node, former_master: &Node) -> Result<Outcome> {
+    let address = &stand_in.address;
+    // No role changes, so scripts need no confirmation for this.
+    if session.options.dry_run {
+        let plan = [format!("cancel the failback from {address} to {}", former_master.address)];
+        if let Some(dry_run) = session.options.confirm(&plan)? {
+            return Ok(dry_run.with("master", address.to_string()));
+        }
+    }
+    // FORCE would lose writes if the node has just become a replica.
+    let command = ["CLUSTER", "FAILOVER"];
+    let deadline = session.options.deadline();
+    loop {
+        let node = Node::query(&session.client, address).await?;
+        if !node.member.is_master() {
+            promote(session, stand_in, former_master, &command).await?;
+            break;
+        }
+        if !node.info.0.contains_key("cluster_failback_to") {
+            // The failback may have completed between the node's two replies.
+            if View::fetch(&session.client, address).await?.myself.is_master() {
+                break;
+            }
+            continue;
+        }
+        match session.client.call(address, &command).await {
+            Ok(_) => {}
+            Err(error) if error.kind == ErrorKind::Reply => deadline.pause(&error.message).await?,
+            Err(error) => return Err(error),
+        }
+    }
+    let text = format!("{address} already is a master. Its failback to {} is cancelled.", former_master.address);
+    Ok(Outcome::message(text).with("master", address.to_string()))
 }
 
 /// Sends the replica a form of CLUSTER FAILOVER, and waits until all nodes know the new roles.

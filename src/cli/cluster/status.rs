@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
+use super::failover::failback_target;
 use crate::admin::Result;
 use crate::admin::address::Address;
 use crate::admin::status::{NodeStatus, Shard, Status};
@@ -48,13 +49,20 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
             .map(|id| survey.node(id).map_or(id.clone(), |node| node.address.to_string()));
         text += &wrap(&format!("Migrating slots {} from {source} to {target}: {}", migration.slots, migration.state));
     }
+    let mut failbacks = Vec::new();
+    for node in &survey.nodes {
+        if let Some(target) = failback_target(&survey, node) {
+            text += &wrap(&format!("Failback pending from {} to {}", node.address, target.address));
+            failbacks.push(json!({ "source_id": node.id(), "target_id": target.id() }));
+        }
+    }
     for error in survey.nodes.iter().filter_map(|node| node.error.as_ref()) {
         text += &wrap(&error.message);
     }
     if status.state != "ok" {
         text += &wrap(&format!("Run `russet cluster check {seed}` for causes and remedies."));
     }
-    Ok(Outcome::new(text, json!(status)))
+    Ok(Outcome::new(text, json!(status)).with("failbacks", failbacks))
 }
 
 fn sync_row(master: &NodeStatus) -> Option<Vec<String>> {

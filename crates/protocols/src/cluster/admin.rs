@@ -396,7 +396,9 @@ impl Cluster {
             // With Redis, an operator can stop a master and then force its replica's promotion. Russet may already have
             // promoted the replica by then, in an early failover, so report success.
             let is_recent = |at| now.mono.since(at) < self.settings.node_timeout_us();
-            if how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent) {
+            let is_already_forced = how != Failover::Agreed && self.election.won_early_at.is_some_and(is_recent);
+            // In Redis, a stand-in would still be a replica, and would accept any form of the command.
+            if is_already_forced || self.can_cancel_failback() {
                 // The operator wants this node as the master, so it must not return the role to the former master.
                 self.cancel_failback();
                 self.finish_call();

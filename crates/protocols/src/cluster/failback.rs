@@ -103,8 +103,8 @@ struct FormerMaster {
     /// When `KEEP` is sent to the node again.
     next_keep: MonoTime,
     expires_at: MonoTime,
-    /// Has the node been asked to take over?
-    is_asked: bool,
+    /// When the node was last asked to take over.
+    asked_at: Option<MonoTime>,
 }
 
 impl FormerMaster {
@@ -121,7 +121,7 @@ impl FormerMaster {
             quiet: None,
             next_keep: now,
             expires_at: now.plus_us(EXPIRY_US),
-            is_asked: false,
+            asked_at: None,
         })
     }
 }
@@ -266,13 +266,13 @@ impl Cluster {
             log::notice(&format!("Failing back to the former master {shown}"));
             self.send_to(former.key, Body::MfStart);
             // A target that is busy ignores the request, and is asked again after another quiet period.
-            self.failback.former = Some(FormerMaster { quiet: None, is_asked: true, ..former });
+            self.failback.former = Some(FormerMaster { quiet: None, asked_at: Some(self.now.mono), ..former });
         }
     }
 
     /// Records that this master pauses writes for `candidate`, and returns whether that failover is a failback.
     pub(super) fn note_pause_for(&mut self, candidate: NodeKey) -> bool {
-        let is_asked = self.failback.former.is_some_and(|former| former.key == candidate && former.is_asked);
+        let is_asked = self.failback.former.is_some_and(|former| former.key == candidate && former.asked_at.is_some());
         let is_failback = is_asked && !self.readiness.is_shutting_down;
         self.failback.has_paused = is_failback;
         if is_failback {
@@ -321,6 +321,13 @@ impl Cluster {
             }
         }
         self.failback.former = FormerMaster::new(StoredFailback { former_master: master, attempts: 0 }, now);
+    }
+
+    /// Is a failback pending that has not begun, so that its cancellation keeps this node's role?
+    pub(super) fn can_cancel_failback(&self) -> bool {
+        let Some(former) = self.failback.former else { return false };
+        let awaits_reply = former.asked_at.is_some_and(|at| self.now.mono.since(at) < CANDIDATE_TIMEOUT_US);
+        !awaits_reply && !self.is_failing_over()
     }
 
     pub(super) fn cancel_failback(&mut self) {

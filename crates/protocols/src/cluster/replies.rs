@@ -95,6 +95,9 @@ impl Cluster {
         write_counts("sent", &self.sent, &mut text);
         write_counts("received", &self.received, &mut text);
         let _ = write!(text, "total_cluster_links_buffer_limit_exceeded:{}\r\n", self.links_over_limit);
+        if let Some(target) = self.failback_target() {
+            let _ = write!(text, "cluster_failback_to:{target}\r\n");
+        }
         text
     }
 
