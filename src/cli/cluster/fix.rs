@@ -5,7 +5,9 @@
 use clap::Args;
 
 use super::migrate::{count_keys, settled};
+use super::replica_cycle::{self, Cycle};
 use super::{Seed, lost_shard};
+use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::abbreviate;
@@ -27,6 +29,19 @@ pub(in crate::cli) struct Arguments {
     forget_lost_shards: bool,
 }
 
+struct Plan<'a> {
+    cycles: Vec<Cycle<'a>>,
+    /// The uncovered slots, by their new masters.
+    assignments: Vec<(&'a Node, SlotSet)>,
+    repairs: Vec<Repair<'a>>,
+}
+
+/// The affected slots in which a present or future master's shard has keys.
+struct Holder<'a> {
+    node: &'a Node,
+    slots: SlotSet,
+}
+
 struct Repair<'a> {
     slot: Slot,
     owner: &'a Node,
@@ -38,55 +53,19 @@ struct Repair<'a> {
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
     let (survey, lost) = inspect(session, arguments).await?;
-    let mut owners: Vec<&Node> = survey.owners().collect();
-    owners.sort_by_key(|node| node.member.slots.len());
-    let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
-    // Consecutive uncovered slots without keys are assigned to one master until it has its share.
-    let share = SLOTS.div_ceil(owners.len());
-    let mut recipients =
-        owners.iter().flat_map(|node| std::iter::repeat_n(*node, share.saturating_sub(node.member.slots.len())));
-    let uncovered = survey.uncovered_slots();
     let open: SlotSet = survey.masters().flat_map(|node| node.member.open_slots().iter().collect::<Vec<_>>()).collect();
-    let affected: SlotSet = open.iter().chain(uncovered.iter()).collect();
+    let affected: SlotSet = open.iter().chain(survey.uncovered_slots().iter()).collect();
     if affected.is_empty() {
         return Ok(Outcome::message("No slot is open or uncovered.".to_owned()).with("fixed_slots", 0));
     }
-    let mut key_counts = Vec::new();
-    for node in involved_masters(&survey) {
-        let mut counts = vec![0; SLOTS];
-        count_keys(session, node, &affected, &mut counts).await?;
-        key_counts.push((node, counts));
+    let Plan { cycles, assignments, repairs } = plan(session, &survey, &affected, seed).await?;
+    let mut steps = lost_shard::describe(&lost);
+    steps.extend(cycles.iter().flat_map(Cycle::describe));
+    for (node, slots) in &assignments {
+        steps.push(format!("assign the uncovered slots {} to {}", abbreviate(slots), node.address));
     }
-    let mut assignments = Vec::<(&Node, SlotSet)>::new();
-    let mut repairs = Vec::new();
-    for slot in affected.iter() {
-        let holders: Vec<&Node> =
-            key_counts.iter().filter(|(_, counts)| counts[slot.index()] > 0).map(|(node, _)| *node).collect();
-        let owner = match (survey.owner_of(slot), holders.as_slice()) {
-            (Some(owner), _) | (None, &[owner]) => owner,
-            (None, []) => survey
-                .masters()
-                .find(|node| node.member.open_slots().has(slot))
-                .or_else(|| recipients.next())
-                .unwrap_or(smallest),
-            (None, _) => {
-                bail!("several masters have keys of the uncovered slot {slot}; choose one with CLUSTER ADDSLOTS")
-            }
-        };
-        if !uncovered.has(slot) {
-            repairs.push(Repair::plan(&survey, slot, owner, &holders)?);
-        } else if let Some((_, slots)) = assignments.iter_mut().find(|(node, _)| node.id() == owner.id()) {
-            slots.insert(slot);
-        } else {
-            assignments.push((owner, [slot].into_iter().collect()));
-        }
-    }
-    let assigning = assignments
-        .iter()
-        .map(|(node, slots)| format!("assign the uncovered slots {} to {}", abbreviate(slots), node.address));
-    let mut plan = lost_shard::describe(&lost);
-    plan.extend(assigning.chain(repairs.iter().map(Repair::describe)));
-    if let Some(dry_run) = session.options.confirm(&plan)? {
+    steps.extend(repairs.iter().map(Repair::describe));
+    if let Some(dry_run) = session.options.confirm(&steps)? {
         return Ok(dry_run);
     }
     let (current, _) = inspect(session, arguments).await?;
@@ -99,6 +78,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     lost_shard::forget(session, survey.reachable().collect(), &lost.iter().map(Node::id).collect::<Vec<_>>(), seed)
         .await?;
+    for cycle in &cycles {
+        cycle.promote(session).await?;
+    }
     let bar = bar("fixing", affected.len() as u64, "{pos} of {len} slots");
     for (node, slots) in &assignments {
         assign(session, node, slots).await?;
@@ -114,6 +96,101 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(Outcome::message(format!("Fixed {}.", counted(affected.len(), "slot"))).with("fixed_slots", affected.len()))
 }
 
+async fn plan<'a>(session: &Session<'_>, survey: &'a Survey, affected: &SlotSet, seed: &Address) -> Result<Plan<'a>> {
+    let uncovered = survey.uncovered_slots();
+    let cycles = if uncovered.is_empty() { Vec::new() } else { replica_cycle::find(survey)? };
+    let mut owners: Vec<&Node> = survey.owners().chain(cycles.iter().map(|cycle| cycle.successor)).collect();
+    owners.sort_by_key(|node| node.member.slots.len());
+    let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
+    // Consecutive uncovered slots without keys are assigned to one master until it has its share.
+    let share = SLOTS.div_ceil(owners.len());
+    let mut recipients =
+        owners.iter().flat_map(|node| std::iter::repeat_n(*node, share.saturating_sub(node.member.slots.len())));
+    let all_holders = find_holders(session, survey, &cycles, affected).await?;
+
+    let mut assignments = Vec::<(&Node, SlotSet)>::new();
+    let mut repairs = Vec::new();
+    for slot in affected.iter() {
+        let holders: Vec<&Node> =
+            all_holders.iter().filter(|holder| holder.slots.has(slot)).map(|holder| holder.node).collect();
+        let owner = match (survey.owner_of(slot), holders.as_slice()) {
+            (Some(owner), _) | (None, &[owner]) => owner,
+            (None, []) => nearest_successor(&all_holders, slot)
+                .or_else(|| survey.masters().find(|node| node.member.open_slots().has(slot)))
+                .or_else(|| recipients.next())
+                .unwrap_or(smallest),
+            (None, _) => {
+                bail!("several masters have keys of the uncovered slot {slot}; choose one with CLUSTER ADDSLOTS")
+            }
+        };
+        if !uncovered.has(slot) {
+            repairs.push(Repair::plan(survey, slot, owner, &holders)?);
+        } else if let Some((_, slots)) = assignments.iter_mut().find(|(node, _)| node.id() == owner.id()) {
+            slots.insert(slot);
+        } else {
+            assignments.push((owner, [slot].into_iter().collect()));
+        }
+    }
+    Ok(Plan { cycles, assignments, repairs })
+}
+
+/// Finds the keys of the affected slots. Fails if an uncovered slot has keys only on a replica that is not promoted.
+async fn find_holders<'a>(
+    session: &Session<'_>,
+    survey: &'a Survey,
+    cycles: &[Cycle<'a>],
+    affected: &SlotSet,
+) -> Result<Vec<Holder<'a>>> {
+    let uncovered = survey.uncovered_slots();
+    let mut holders = Vec::new();
+    for node in involved_masters(survey) {
+        holders.push(Holder { node, slots: slots_with_keys(session, &[node], affected).await? });
+    }
+    for cycle in cycles {
+        let nodes = [&[cycle.successor], cycle.others.as_slice()].concat();
+        holders.push(Holder { node: cycle.successor, slots: slots_with_keys(session, &nodes, &uncovered).await? });
+    }
+    let empty = holders.iter().fold(uncovered, |slots, holder| slots.without(&holder.slots));
+    if empty.is_empty() {
+        return Ok(holders);
+    }
+    for replica in survey.reachable().filter(|node| !node.member.is_master()) {
+        if let Some(slot) = slots_with_keys(session, &[replica], &empty).await?.iter().next() {
+            bail!(
+                "replica {} has keys of the uncovered slot {slot}, but no master has. To keep them, send it SAVE and \
+                 copy its RDB file, for `russet cluster restore --merge`. Then let it resync or stop it, and repeat \
+                 the command",
+                replica.address
+            );
+        }
+    }
+    Ok(holders)
+}
+
+/// Those of `slots` in which any of the nodes has a key.
+async fn slots_with_keys(session: &Session<'_>, nodes: &[&Node], slots: &SlotSet) -> Result<SlotSet> {
+    let mut counts = vec![0; SLOTS];
+    for node in nodes {
+        count_keys(session, node, slots, &mut counts).await?;
+    }
+    Ok(slots.iter().filter(|slot| counts[slot.index()] > 0).collect())
+}
+
+/// Among the replicas to promote, the one with keys closest to this empty slot. No node remembers which slots their
+/// shards had, and this keeps the ranges together.
+fn nearest_successor<'a>(holders: &[Holder<'a>], slot: Slot) -> Option<&'a Node> {
+    let successors: Vec<&Holder<'a>> = holders.iter().filter(|holder| !holder.node.member.is_master()).collect();
+    // Shares suit better if a shard has no keys to go by.
+    if successors.iter().any(|holder| holder.slots.is_empty()) {
+        return None;
+    }
+    let distance = |holder: &&Holder<'a>| holder.slots.iter().map(|held| held.index().abs_diff(slot.index())).min();
+    match successors.as_slice() {
+        [only] => Some(only.node),
+        _ => successors.into_iter().min_by_key(distance).map(|holder| holder.node),
+    }
+}
+
 /// Returns a survey of the cluster without the nodes to forget, and the list of those nodes.
 async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey, Vec<Node>)> {
     let seed = arguments.seed.address();
@@ -124,6 +201,10 @@ async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey
         }
         if may_forget && let Some(cause) = lost_shard::unconfirmed(survey)? {
             return Ok(Some(cause));
+        }
+        let may_assign = may_forget || !survey.uncovered_slots().is_empty();
+        if may_assign && let Some(node) = survey.reachable().find(|node| node.info.number("loading") == 1) {
+            return Ok(Some(format!("{} is loading, and may have keys of uncovered slots", node.address)));
         }
         let claims: usize = survey.owners().map(|node| node.member.slots.len()).sum();
         let is_changing = claims + survey.uncovered_slots().len() != SLOTS

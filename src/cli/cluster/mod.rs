@@ -20,6 +20,7 @@ mod placement;
 pub(super) mod rdb_file;
 mod rebalance;
 mod remove_node;
+mod replica_cycle;
 mod restore;
 mod rollout;
 mod rotate_password;

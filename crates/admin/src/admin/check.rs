@@ -2,6 +2,7 @@
 
 mod failover;
 mod lockouts;
+mod old_files;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -270,6 +271,7 @@ impl Checker<'_> {
             return self.add(impact, "unreachable", error.to_string(), &remedy);
         }
         self.membership(node);
+        self.old_files(node);
         let open = node.member.open_slots();
         if !open.is_empty() {
             let message = format!("{address} has slots in a key-by-key migration: {}", abbreviate(&open));
@@ -280,6 +282,7 @@ impl Checker<'_> {
                 "If it was interrupted, complete it with `russet cluster fix ADDR`.",
             );
         }
+        let has_known_cause = self.is_locked_out(node) || old_files::mutual_replica(survey, node).is_some();
         if node.is_loading() {
             self.add(
                 impact,
@@ -287,7 +290,7 @@ impl Checker<'_> {
                 format!("{address} is loading data"),
                 "Wait. If this repeats, read the node's log.",
             );
-        } else if !node.member.is_master() && !node.is_link_up() && !self.is_locked_out(node) {
+        } else if !node.member.is_master() && !node.is_link_up() && !has_known_cause {
             let cause = info.0.get("master_link_down_reason").map(|cause| format!(" ({cause})")).unwrap_or_default();
             let message = format!("replica {address} is disconnected from its master{cause}");
             self.add(
