@@ -459,6 +459,12 @@ impl World {
         self.machines[index].disk.clone()
     }
 
+    /// Gives a stopped machine another disk.
+    pub fn replace_disk(&mut self, index: usize, disk: MemoryDisk) {
+        assert!(self.machines[index].running.is_none());
+        self.machines[index].disk = disk;
+    }
+
     /// Blocks all traffic from one node to another.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.network.add_rule(Rule { from, to, port: None, verdict: Verdict::Drop });

@@ -21,6 +21,7 @@ use crate::replication::features::FeatureSet;
 use crate::replication::log::Log;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Replica;
+use crate::replication::sync_replication::record::{Record, StoreId};
 use crate::replication::temp_file::{DiskQueue, DiskWorker};
 
 russet_core::workspace_methods! {
@@ -65,6 +66,9 @@ russet_core::workspace_methods! {
     }
     NodeMethods for Node {
         fn run_id(self: &Self) -> Option<RunId>;
+    }
+    RecordMethods for Record {
+        fn is_proposed_by(self: &Self, store: StoreId) -> bool;
     }
     ReplicaMethods for Replica {
         fn capa_access_hints(self: &Self) -> bool;

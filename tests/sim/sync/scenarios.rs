@@ -365,6 +365,35 @@ fn a_master_that_restarts_from_a_recent_copy_of_its_aof_yields_to_its_replica() 
 }
 
 #[test]
+fn a_master_that_restarts_from_a_copy_of_an_earlier_term_waits_for_its_replica() {
+    for files in [Files::Rdb, Files::Aof] {
+        for mut scene in [Scene::cluster(1, files, 1, 0), Scene::sentinels(1, files, 1)] {
+            // The copy is taken while all nodes are stopped, so its proof holds.
+            let count = scene.world.nodes();
+            for node in 0..count {
+                scene.world.terminate(node);
+            }
+            assert!(scene.world.run_until(20_000, |world| (0..count).all(|node| world.node(node).is_none())));
+            let copy = scene.world.disk(0).after_kill();
+            for node in 0..count {
+                scene.world.start(node);
+            }
+            scene.run(8000);
+            assert_eq!(scene.nodes(0, true), [0]);
+
+            for replica in scene.nodes(0, false) {
+                scene.world.pause(replica, 8000);
+            }
+            scene.world.kill(0);
+            scene.world.replace_disk(0, copy);
+            scene.world.start(0);
+            scene.run(12_000);
+            assert_eq!(scene.finish(), Ok(()));
+        }
+    }
+}
+
+#[test]
 fn waitaof_counts_a_member_of_the_set() {
     for mut scene in [Scene::cluster(1, Files::Aof, 1, 0), Scene::sentinels(1, Files::Aof, 1)] {
         let connection = scene.send(0, "SET {b}key 1").expect("a connection");

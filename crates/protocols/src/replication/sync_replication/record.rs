@@ -95,6 +95,10 @@ impl Record {
         !self.members.is_empty()
     }
 
+    pub(crate) fn is_proposed_by(&self, store: StoreId) -> bool {
+        self.version.term.proposer == store
+    }
+
     pub fn has_member(&self, copy: CopyId) -> bool {
         self.members.iter().any(|member| member.copy == copy)
     }

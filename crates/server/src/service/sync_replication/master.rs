@@ -595,8 +595,11 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     // `is_eligible` means that the replica's configuration allows its promotion. If the replica has promised a term
     // that this master does not know, `record` may be outdated, and does not prove that the replica is still a member.
     let can_take_over = replica.is_eligible && record.has_member(replica.copy) && replica.promised <= register.promised;
-    // After a restart, `replid2` names the history of the loaded data, and `second_repl_offset` is one past their end.
-    let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
+    // `second_repl_offset` is one past the end of the loaded data, or -1 if they have no position. The member's history
+    // may have been renamed by failovers that an old copy does not know, but offsets are continuous.
+    let loaded_end = replication.second_repl_offset;
+    let has_synced_here = replid == replication.replid.as_bytes();
+    let is_ahead = !has_synced_here && loaded_end > 0 && next_offset > loaded_end;
     if sync.may_be_restored && can_take_over && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
         super::replica::leave_set(&mut SyncContext::of(server));

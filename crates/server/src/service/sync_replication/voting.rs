@@ -17,6 +17,7 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
 use crate::cluster::{Cluster, InSyncFacts, JOINT_STOP_US};
+use crate::prelude::*;
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::Replication;
 use crate::replication::sync_replication::proposer::{Answer, Elector};
@@ -292,10 +293,26 @@ fn count_answer(sync: Option<&mut SyncReplication>, message: &Message, now: Mono
     }
 }
 
+/// Leaves the in-sync set if a message has a record that this node has proposed, but does not remember. A proposal is on
+/// disk before it is sent, so this node has started from an old copy of its directory.
+fn leave_set_if_restored(cx: &mut SyncContext<'_>, message: &Message) {
+    let Some(sync) = cx.sync_replication.as_deref() else { return };
+    let Some(record) = message.register.active() else { return };
+    if message.shard != sync.stored.shard || !record.has_member(sync.stored.copy) {
+        return;
+    }
+    let is_unknown = sync.stored.own().version().is_some_and(|known| known < record.version);
+    if is_unknown && record.is_proposed_by(sync.stored.store) {
+        log::warning("This node has started from an old copy of its directory; it leaves the in-sync set");
+        super::replica::leave_set(cx);
+    }
+}
+
 /// Stores the register of a message. False if that would exceed `SHARDS_MAX`. Creates `cx.sync_replication` if needed,
 /// because a node votes regardless of its own `sync-replication` setting.
 fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
     state_file::open(cx);
+    leave_set_if_restored(cx, message);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return false };
     let has_room = sync.stored.registers.len() < SHARDS_MAX || sync.stored.registers.contains_key(&message.shard);
     if has_room {
@@ -400,6 +417,7 @@ pub fn handle_sentinel_reply(cx: &mut SyncContext<'_>, client: ClientId, bytes: 
     if cx.cluster.is_some() {
         return true;
     }
+    leave_set_if_restored(cx, &message);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return true };
     sync.voter_clients.insert(client);
     // A server that has lost its state file learns here which shard it belongs to.
