@@ -98,3 +98,51 @@ fn pongs_from_before_a_long_freeze_permit_no_claim() {
         assert!(may_claim(&mut scene));
     }
 }
+
+#[test]
+fn a_master_that_wakes_in_a_partition_claims_nothing_on_its_old_pongs() {
+    let mut scene = Scene::new(Files::Aof);
+    scene.ask(B, "CONFIG SET cluster-replica-no-failover yes");
+    let server = &mut scene.world.node(A).expect("the master runs").server;
+    server.cluster.as_mut().expect("a cluster").ask_about_slots(server.now);
+    scene.world.watchers.push(Box::new(move |world| {
+        let has_pinged = world.delivery.is_some_and(|delivery| delivery.from == A);
+        if has_pinged {
+            world.pause(A, 16_000);
+        }
+        !has_pinged
+    }));
+    scene.world.run_for(1000);
+    // The pongs still reach the master, but none of its later pings leaves.
+    for node in 1..6 {
+        scene.world.cut(A, node);
+    }
+    scene.world.run_for(15_300);
+    for _ in 0..24 {
+        assert!(!may_claim(&mut scene));
+        scene.world.run_for(500);
+    }
+}
+
+#[test]
+fn a_master_from_an_old_volume_can_revoke_a_failover() {
+    let mut scene = Scene::new(Files::Aof);
+    let copy = scene.world.disk(A).after_kill();
+    scene.ask(A, "CLUSTER BUMPEPOCH");
+    scene.run(10_000);
+    scene.world.kill(B);
+    scene.world.kill(A);
+    scene.world.replace_disk(A, copy);
+    scene.world.start(A);
+    scene.world.start(B);
+    scene.settle();
+    assert_eq!(config_epoch(&scene.world, A), 1, "the master adopts no epoch from the voters");
+
+    scene.world.hold_job(B, Some("nodes-conf"));
+    let operator = scene.world.connect(B).expect("the replica runs");
+    scene.world.send(operator, b"CLUSTER FAILOVER\r\n");
+    scene.run(500);
+    scene.world.freeze(B);
+    scene.run(11_000);
+    assert_eq!(scene.ask(A, "SET {b}later 1"), "+OK");
+}

@@ -503,8 +503,8 @@ fn a_spare_replica_moves_to_a_promoted_master() {
         [4, 5, 7, 8].into_iter().any(|node| master_of(node) == Some(successor))
     };
     scene.world.kill(A);
-    assert!(!scene.history.run_until(&mut scene.world, 6000, has_moved), "the former master may still return");
-    scene.wait(11_000, has_moved);
+    assert!(!scene.history.run_until(&mut scene.world, 19_000, has_moved), "the former master may still return");
+    scene.wait(3000, has_moved);
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod graceful_failover;
 mod handover;
 mod history;
 mod interrupted_shutdown;
+mod joint_elections;
 mod log_rate;
 mod member_expiry;
 mod network;

@@ -87,6 +87,8 @@ struct Socket {
 
 pub struct Network {
     pub buffer_bytes: usize,
+    /// An additional delay of every packet.
+    pub latency_us: u64,
     /// Sockets to look at, and when. The world turns them into events.
     pub due: Vec<(u64, SocketId)>,
     /// Machines with a socket that has become writable again.
@@ -104,6 +106,7 @@ impl Network {
     pub fn new(seed: u64) -> Network {
         Network {
             buffer_bytes: usize::MAX,
+            latency_us: 0,
             due: Vec::new(),
             writable: Vec::new(),
             sockets: BTreeMap::new(),
@@ -118,7 +121,7 @@ impl Network {
     pub fn delay_us(&mut self) -> u64 {
         // Now and then a packet is late.
         let longest = if self.rng.below(100) == 0 { 20_000 } else { 400 };
-        100 + self.rng.below(longest)
+        self.latency_us + 100 + self.rng.below(longest)
     }
 
     pub fn add_rule(&mut self, rule: Rule) {

@@ -229,7 +229,12 @@ impl Six {
     }
 
     /// Moves slots to another master by atomic slot migration.
-    pub fn move_slots(&mut self, (first, last): (u16, u16), from: usize, to: usize) {
+    pub fn move_slots(&mut self, slots: (u16, u16), from: usize, to: usize) {
+        assert_eq!(self.try_move_slots(slots, from, to), ("success".to_owned(), String::new()));
+    }
+
+    /// As `move_slots`, but returns the migration's final state and message.
+    pub fn try_move_slots(&mut self, (first, last): (u16, u16), from: usize, to: usize) -> (String, String) {
         let target: String = self.ask(to, "CLUSTER MYID");
         self.ask::<()>(from, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {first} {last} NODE {target}"));
         let state = |six: &mut Six| {
@@ -239,7 +244,7 @@ impl Six {
             (text("state"), text("message"))
         };
         self.until("the move ends", |six| ["success", "failed"].contains(&state(six).0.as_str()));
-        assert_eq!(state(self), ("success".to_owned(), String::new()));
+        state(self)
     }
 
     pub fn get(&mut self, index: usize, key: &str) -> String {

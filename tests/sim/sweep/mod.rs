@@ -1,7 +1,7 @@
 //! Enumerates faults: every partition of a deployment (`partitions`), every step of a procedure (`steps`), the same
 //! fault or failover on several nodes (`shared_faults`, `joint_failovers`), and the changes that a node can miss
-//! (`absences`). The cases check progress while a fault lasts (`progress`), and safety after it. Different faults that
-//! overlap are left to the random episodes. No case may flood a log (`log_rate`).
+//! (`absences`) or forget (`old_volumes`). The cases check progress while a fault lasts (`progress`), and safety after
+//! it. Different faults that overlap are left to the random episodes. No case may flood a log (`log_rate`).
 //!
 //! `cargo test` runs a seeded sample. `scripts/sweep` runs all cases, and sets these variables:
 //! - `RUSSET_SWEEP_ONE_IN=N` runs one case in N.
@@ -12,6 +12,7 @@ mod absences;
 mod cuts;
 mod deployment;
 mod joint_failovers;
+mod old_volumes;
 mod partitions;
 mod procedures;
 mod progress;

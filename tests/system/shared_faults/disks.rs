@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{KEYS, beside_redis, log, serves, start};
 use crate::client::Conn;
 use crate::server::Server;
-use crate::six::RUSSET;
+use crate::six::{RUSSET, Six};
 use crate::slow_disk::SlowDisk;
 use crate::wait::wait_until;
 
@@ -118,4 +118,48 @@ fn a_shutdown_whose_failover_fails_and_whose_save_is_interrupted_loses_no_key() 
         six.until("the shard has a replica", |six| six.is_replica_in_step(0) || six.is_replica_in_step(3));
         assert_eq!([six.key_count(0), six.key_count(3)], [101, 101]);
     });
+}
+
+#[test]
+fn a_master_with_a_hung_disk_redirects_its_waiting_writers_after_a_failover() {
+    let [masters_disk, replicas_disk] = [(); 2].map(|()| SlowDisk::new(RUSSET));
+    let programs = [&masters_disk.program, RUSSET, RUSSET, &replicas_disk.program, RUSSET, RUSSET];
+    let mut six = Six::start_of(programs, &["--appendonly", "no", "--cluster-manual-failover-timeout", "600000"]);
+    six.until_candidate(3, 0);
+    masters_disk.hang();
+    // The election waits for this disk, so that the write arrives during the pause.
+    replicas_disk.hang();
+    let _operator = six.tell(3, "CLUSTER FAILOVER");
+    six.until("writes are paused", |six| six.ask::<String>(0, "INFO clients").contains("failover_in_progress"));
+    let mut writer = Conn::new(six.tell(0, "PING\r\nSET b 1"));
+    assert_eq!(writer.line().as_deref(), Some("+PONG"));
+    replicas_disk.set_delay_ms(0);
+    assert!(writer.line().is_some_and(|reply| reply.starts_with("-MOVED")));
+}
+
+#[test]
+fn the_masters_of_a_host_that_shuts_down_do_not_split_the_votes() {
+    let disk = SlowDisk::new(RUSSET);
+    let mut six = start(&disk.program, &["--appendonly", "no", "--shutdown-timeout", "60"]);
+    let voters = [(); 4].map(|()| six.add(&disk.program));
+    for (slot, node) in voters.into_iter().enumerate() {
+        six.ask::<()>(node, &format!("CLUSTER SET-CONFIG-EPOCH {}", 100 + node));
+        six.ask::<()>(node, &format!("CLUSTER ADDSLOTS {slot}"));
+    }
+    six.introduce(&voters, 0);
+    six.until_members(&Vec::from_iter(0..10));
+    six.until("all nodes know the voters", |six| (0..10).all(|node| six.cluster_info(node).contains("cluster_size:7")));
+    for master in 0..3 {
+        six.until_candidate(master + 3, master);
+    }
+
+    disk.set_delay_ms(50);
+    let _operators = [0, 1, 2].map(|master| six.tell(master, "SHUTDOWN"));
+    for master in 0..3 {
+        six.await_exit(master);
+        six.until("the replica serves", |six| serves(six, master + 3));
+    }
+    for voter in voters {
+        assert!(!log(&six, voter).contains("auth denied"));
+    }
 }

@@ -4,13 +4,13 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::{beside_redis, log, serves, start};
+use super::{beside_redis, cluster_tool, log, serves, start};
 use crate::six::{RUSSET, Six};
 use crate::slow_disk::SlowDisk;
 use crate::wait::wait_for;
 
 /// The long timeout lets a restart on a busy machine still count as one in time.
-const OPTIONS: &[&str] = &[
+pub(super) const OPTIONS: &[&str] = &[
     "--appendonly",
     "no",
     "--save",
@@ -26,7 +26,7 @@ const OPTIONS: &[&str] = &[
 const QUIET: Duration = Duration::from_secs(14);
 
 /// Restarts node 0, and returns the master of its shard once the other node is in sync.
-fn restart_master(six: &mut Six) -> usize {
+pub(super) fn restart_master(six: &mut Six) -> usize {
     six.terminate(0);
     six.restart(0);
     six.until("the shard has a replica", |six| six.is_replica_in_step(0) || six.is_replica_in_step(3));
@@ -62,6 +62,48 @@ fn each_host_has_its_master_after_all_hosts_have_stopped_one_after_another() {
         }
         six.until("the first masters serve", |six| (0..3).all(|node| serves(six, node)));
     });
+}
+
+#[test]
+fn each_host_has_its_master_after_the_hosts_have_booted_slowly() {
+    beside_redis(|program| {
+        let mut six = start(program, &["--appendonly", "no", "--save", "3600 1"]);
+        for host in [[0, 5], [1, 3], [2, 4]] {
+            for node in host {
+                six.signal(node, "TERM");
+            }
+            sleep(Duration::from_millis(1500));
+        }
+        for node in 0..6 {
+            six.await_exit(node);
+        }
+        // The last host is late by more than the node timeout.
+        for (host, delay_s) in [([1, 3], 0), ([2, 4], 2), ([0, 5], 16)] {
+            sleep(Duration::from_secs(delay_s));
+            for node in host {
+                six.restart(node);
+            }
+        }
+        six.until("the first masters serve", |six| (0..3).all(|node| serves(six, node)));
+    });
+}
+
+#[test]
+fn an_operator_who_promotes_a_stand_in_cancels_its_failback() {
+    let mut six = start(RUSSET, OPTIONS);
+    six.terminate(0);
+    let status = cluster_tool(&six, "status", 1, "");
+    assert!(status.contains("Failback pending"), "{status}");
+    let plan = cluster_tool(&six, "failover", 3, "--promote --dry-run");
+    assert!(plan.contains("cancel the failback"), "{plan}");
+    assert!(cluster_tool(&six, "status", 1, "").contains("Failback pending"));
+
+    six.restart(0);
+    six.until("the former master is in sync", |six| six.is_replica_in_step(0));
+    let result = cluster_tool(&six, "failover", 3, "--promote --yes");
+    assert!(!cluster_tool(&six, "status", 1, "").contains("Failback pending"), "{result}");
+    sleep(QUIET);
+    assert!(six.is_master(3), "{result}");
 }
 
 #[test]

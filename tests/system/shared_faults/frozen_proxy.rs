@@ -1,10 +1,11 @@
-//! Clients that close their connections to a proxy port while its node does not run, or is busy.
+//! Clients of a proxy port while its node, or a master behind it, does not run or is busy.
 
 use std::net::{Shutdown, TcpStream};
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::{beside_redis, start};
+use super::old_volumes::Snapshot;
+use super::{beside_redis, serves, start};
 use crate::client::Conn;
 use crate::six::{RUSSET, Six};
 
@@ -72,4 +73,27 @@ fn a_client_that_sends_and_closes_while_the_node_is_busy_loses_nothing() {
         assert!(matches!(operator.line().as_deref(), Some("$-1" | "+OK")));
         six.until("the writes arrive", |six| six.get(0, "b") == count);
     }
+}
+
+#[test]
+fn the_proxy_port_follows_a_master_that_returns_at_a_new_address() {
+    let options = &["--proxy-port", "{free_port}", "--appendonly", "no", "--cluster-node-timeout", "120000"];
+    let mut six = start(RUSSET, options);
+    six.ask::<()>(3, "CONFIG SET cluster-replica-no-failover yes");
+    let mut client = send(proxy_port(&mut six), "");
+    assert_eq!(client.ask_inline("INCR b"), ":2");
+
+    let moved = six.add(RUSSET);
+    six.kill(moved);
+    for (path, bytes) in Snapshot::take(&mut six, 0).files {
+        std::fs::write(six.dir(moved).join(path.file_name().expect("a name")), bytes).expect("a file");
+    }
+    // Like a dead machine, a suspended process closes no connection.
+    six.signal(0, "STOP");
+    six.restart(moved);
+    let address = format!("127.0.0.1:{}@", six.ports()[moved]);
+    six.until("the master is back", |six| {
+        serves(six, moved) && six.ask::<String>(ENTRY, "CLUSTER NODES").contains(&address)
+    });
+    assert_eq!(client.ask_inline("INCR b"), ":3");
 }

@@ -5,8 +5,12 @@
 mod disks;
 mod failback;
 mod frozen_proxy;
+mod imports;
+mod old_volumes;
+mod roles;
 mod second_site;
 
+use std::process::{Command, Stdio};
 use std::thread;
 
 use crate::environment::reference_server;
@@ -46,4 +50,24 @@ fn serves(six: &mut Six, node: usize) -> bool {
 
 fn log(six: &Six, node: usize) -> String {
     String::from_utf8_lossy(&std::fs::read(six.dir(node).join("log")).expect("a log")).into_owned()
+}
+
+/// Breaks a replica's replication link, but not its bus links.
+fn disconnect_replica(six: &mut Six, node: usize) {
+    six.ask::<()>(node, "CONFIG SET masteruser nobody masterauth wrong");
+    six.ask::<()>(node, "CLIENT KILL TYPE master");
+}
+
+fn reconnect_replica(six: &mut Six, node: usize) {
+    six.ask::<()>(node, "CONFIG SET masteruser default");
+    six.until("the replica is in sync", |six| six.is_replica_in_step(node));
+}
+
+/// Runs `russet cluster SUBCOMMAND` on a node, and returns all its output.
+fn cluster_tool(six: &Six, subcommand: &str, node: usize, options: &str) -> String {
+    let address = format!("127.0.0.1:{}", six.ports()[node]);
+    let mut command = Command::new(RUSSET);
+    command.args(["cluster", subcommand, &address]).args(options.split_whitespace()).stdin(Stdio::null());
+    let output = command.output().expect("the tool runs");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
