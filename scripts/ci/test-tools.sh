@@ -14,6 +14,7 @@ command -v curl >/dev/null || need_packages+=(curl)
 command -v spin >/dev/null || need_packages+=(spin)
 command -v rpmbuild >/dev/null || need_packages+=(rpm)
 command -v ip >/dev/null || need_packages+=(iproute2)
+command -v busybox >/dev/null || need_packages+=(busybox)
 export RUSSET_TEST_CHROMIUM=${RUSSET_TEST_CHROMIUM:-$(command -v chromium || echo /usr/bin/chromium)}
 [ -x "$RUSSET_TEST_CHROMIUM" ] || need_packages+=(chromium)
 as_root=""; [ "$(id -u)" = 0 ] || as_root=sudo
@@ -69,6 +70,14 @@ if [ ! -x "$helm/bin/helm" ] && command -v micromamba >/dev/null; then
 fi
 RUSSET_TEST_HELM=$(PATH=$helm/bin:$PATH command -v helm || true)
 export RUSSET_TEST_HELM
+
+say "SeaweedFS and rclone"
+s3=$PWD/target/test-s3
+if [ ! -x "$s3/bin/weed" ] && command -v micromamba >/dev/null; then
+  micromamba create -q -y -p "$s3" -c conda-forge seaweedfs=4.18 rclone=1.73 ||
+    echo "Cannot install SeaweedFS and rclone." >&2
+fi
+[ ! -x "$s3/bin/weed" ] || export RUSSET_TEST_S3_TOOLS=$s3/bin
 
 say "Prometheus"
 prometheus=$PWD/target/test-prometheus

@@ -36,6 +36,8 @@ mod environment;
 mod executable;
 #[path = "../support/info.rs"]
 mod info;
+#[path = "../support/s3.rs"]
+mod s3;
 #[path = "../support/scripts.rs"]
 mod scripts;
 #[path = "../support/server.rs"]

@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_schedule;
+mod bucket;
 mod chained_replica;
 mod client;
 mod compression;
