@@ -9,6 +9,7 @@ mod config_file;
 mod dialer;
 mod endpoint;
 mod estimate;
+mod key_filter;
 mod key_scan;
 mod local;
 mod migrate;

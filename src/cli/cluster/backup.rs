@@ -6,7 +6,8 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
+use std::num::NonZeroUsize;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -18,8 +19,9 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use super::Seed;
-use super::backup_schedule::{self, Schedule};
-use super::manifest::{self, Entry, Manifest, shard_files};
+use super::backup_retention::{Census, History};
+use super::backup_schedule::{self, Backups, Schedule};
+use super::manifest::{self, Backup, Entry, SlotCounts, shard_files};
 use super::rdb_file::RdbFile;
 use crate::admin::address::Address;
 use crate::admin::check::RESTORE_MARKER;
@@ -54,56 +56,75 @@ enum IncompleteRestore {
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
-    let survey = survey(session, seed).await?;
-    let schedule = Schedule::new(&arguments.schedule, &arguments.dir, &survey);
-    // Nobody is present to repeat a scheduled run, so it waits for the successor of a failed master.
-    if schedule.is_none() || session.options.dry_run {
-        survey.owners().try_for_each(Node::require_reachable)?;
+    let Some(keep) = arguments.schedule.keep else { return run_once(session, seed, &arguments.dir).await };
+    let sources = match &arguments.schedule.cluster_name {
+        Some(name) => vec![name.clone()],
+        None if session.options.dry_run => backup_schedule::identify(&survey_now(session, seed).await?),
+        None => backup_schedule::identify(&await_survey(session, seed).await?),
+    };
+    let schedule = Schedule::new(&arguments.schedule, &arguments.dir, sources);
+    if session.options.dry_run
+        && let Some(dry_run) = session.options.confirm(&plan_scheduled(session, seed, &schedule, keep).await?)?
+    {
+        return Ok(dry_run);
     }
-    if survey.owners().count() == 0 {
-        bail!("{seed} has not joined a cluster");
-    }
-    match schedule {
-        Some(schedule) => write_scheduled(session, survey, &schedule).await,
-        None => write(session, survey, &arguments.dir, IncompleteRestore::Warn).await,
-    }
+    run_scheduled(session, seed, &schedule, keep).await
 }
 
-/// Writes a dated backup, and then deletes those that the schedule no longer keeps.
-async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Schedule<'_>) -> Result<Outcome> {
-    if session.options.dry_run {
-        let mut steps = plan(&survey, &schedule.next_path());
-        let filled = survey.owners().filter(|node| node.info.key_count() > 0);
-        let empty = filled.fold(all_slots(), |slots, node| slots.without(&node.member.slots));
-        let earlier = schedule.list()?;
-        let obsolete = earlier.obsolete_after(empty);
-        steps.extend(earlier.interrupted.iter().chain(&obsolete).map(|path| format!("delete {}", path.display())));
-        if let Some(dry_run) = session.options.confirm(&steps)? {
-            return Ok(dry_run);
-        }
+async fn run_once(session: &Session<'_>, seed: &Address, dir: &Path) -> Result<Outcome> {
+    let survey = survey_now(session, seed).await?;
+    let is_partial = dir.join(manifest::PARTIAL_NAME).exists();
+    if dir.join(manifest::NAME).exists() || (dir.exists() && !is_partial && !shard_files(dir)?.is_empty()) {
+        bail!("{} already contains a backup; choose another directory", dir.display());
     }
+    if session.options.dry_run
+        && let Some(dry_run) = session.options.confirm(&plan(&survey, dir))?
+    {
+        return Ok(dry_run);
+    }
+    let (mut backup, marker) = write_files(session, survey, dir, IncompleteRestore::Warn).await?;
+    // Only a schedule compares the counts.
+    backup.keys_by_slot = None;
+    write_manifest(&backup, marker)?;
+    sync_directory(dir)?;
+    // Errors are ignored, because the parent directory may not be readable.
+    let _ = sync_directory(&dir.join(".."));
+    Ok(report("Saved", &backup))
+}
+
+/// Writes a dated backup, unless this run already has one. Then deletes those that the schedule no longer keeps.
+async fn run_scheduled(
+    session: &Session<'_>,
+    seed: &Address,
+    schedule: &Schedule<'_>,
+    keep: NonZeroUsize,
+) -> Result<Outcome> {
     let _lock = schedule.lock(session.options.deadline()).await?;
-    let earlier = schedule.list()?;
+    let mut backups = schedule.list()?;
     // A directory that cannot be deleted prevents neither the backup nor the other deletions.
     let mut failures = Vec::new();
-    for path in &earlier.interrupted {
+    for path in &backups.interrupted {
         if let Err(error) = backup_schedule::delete(path) {
             failures.push(error.message);
         }
     }
-    let dir = schedule.begin(&earlier).await?;
-    let mut outcome = match write(session, survey, &dir, IncompleteRestore::Refuse).await {
-        Ok(outcome) => outcome,
-        Err(error) => {
-            // If this fails too, the next run deletes the directory.
-            let _ = backup_schedule::delete(&dir);
-            return Err(error);
-        }
+    let is_retry = backups.of_this_run.is_some();
+    let backup = match backups.of_this_run.take() {
+        Some(backup) => backup,
+        None => write_dated(session, seed, schedule, &mut backups).await?,
     };
-    // The new directory must survive a power failure that the deletions survive.
-    sync(&dir.join(".."))?;
+    let dir = &backup.dir;
+    // The new backup must survive a power failure that the deletions survive.
+    if let Err(error) = sync_directory(dir).and_then(|()| sync_directory(&dir.join(".."))) {
+        bail!("the backup in {} is complete, but may not be durable, so older ones are kept: {error}", dir.display());
+    }
+    let mut outcome = report(if is_retry { "This run has already saved" } else { "Saved" }, &backup);
+    let rotation = backups.complete.rotation(keep);
+    for warning in rotation.spared.values() {
+        note(warning);
+    }
     let mut deleted = Vec::new();
-    for path in earlier.obsolete_after(backup_schedule::slots_of_empty_shards(&dir)?) {
+    for path in rotation.obsolete {
         if let Err(error) = backup_schedule::delete(&path) {
             failures.push(error.message);
             continue;
@@ -114,7 +135,61 @@ async fn write_scheduled(session: &Session<'_>, survey: Survey, schedule: &Sched
     if !failures.is_empty() {
         bail!("the backup in {} is complete, but older ones cannot be deleted: {}", dir.display(), failures.join("; "));
     }
-    Ok(outcome.with("directory", dir.display().to_string()).with("deleted", deleted))
+    let spared: Vec<String> = rotation.spared.keys().map(|path| path.display().to_string()).collect();
+    Ok(outcome
+        .with("directory", dir.display().to_string())
+        .with("written", !is_retry)
+        .with("deleted", deleted)
+        .with("spared", spared))
+}
+
+/// Writes the schedule's next backup, and adds it to `backups`.
+async fn write_dated(
+    session: &Session<'_>,
+    seed: &Address,
+    schedule: &Schedule<'_>,
+    backups: &mut Backups,
+) -> Result<Backup> {
+    let survey = await_survey(session, seed).await?;
+    let dir = schedule.begin(backups).await?;
+    let written = append_to_history(session, survey, &dir, &mut backups.complete).await;
+    if written.is_err() {
+        // If this fails too, the next run deletes the directory.
+        let _ = backup_schedule::delete(&dir);
+    }
+    written
+}
+
+async fn append_to_history(session: &Session<'_>, survey: Survey, dir: &Path, history: &mut History) -> Result<Backup> {
+    let (mut backup, marker) = write_files(session, survey, dir, IncompleteRestore::Refuse).await?;
+    history.0.push(Census::of(backup.clone()));
+    backup.falls = history.falls_to_record();
+    write_manifest(&backup, marker)?;
+    Ok(backup)
+}
+
+async fn plan_scheduled(
+    session: &Session<'_>,
+    seed: &Address,
+    schedule: &Schedule<'_>,
+    keep: NonZeroUsize,
+) -> Result<Vec<String>> {
+    let mut backups = schedule.list()?;
+    let mut steps = match &backups.of_this_run {
+        Some(backup) => vec![format!("keep {}, which this run has already saved", backup.dir.display())],
+        None => {
+            let survey = survey_now(session, seed).await?;
+            let dir = schedule.next_path();
+            backups.complete.0.push(Census::predict(&dir, &survey));
+            plan(&survey, &dir)
+        }
+    };
+    let rotation = backups.complete.rotation(keep);
+    for warning in rotation.spared.values() {
+        note(warning);
+    }
+    steps.extend(backups.interrupted.iter().chain(&rotation.obsolete).map(|path| format!("delete {}", path.display())));
+    Ok(steps)
 }
 
 fn plan(survey: &Survey, dir: &Path) -> Vec<String> {
@@ -124,48 +199,84 @@ fn plan(survey: &Survey, dir: &Path) -> Vec<String> {
     survey.owners().map(step).collect()
 }
 
-/// Writes and verifies one backup.
-async fn write(session: &Session<'_>, survey: Survey, dir: &Path, on_restore: IncompleteRestore) -> Result<Outcome> {
+fn report(verb: &str, backup: &Backup) -> Outcome {
+    let text = format!(
+        "{verb} {} to {} ({}, {}).",
+        counted(backup.keys(), "key"),
+        backup.dir.display(),
+        counted(backup.files.len(), "file"),
+        HumanBytes(backup.bytes())
+    );
+    // The 16,384 counts would bury the rest of the output.
+    let manifest = Backup { keys_by_slot: None, ..backup.clone() }.to_manifest();
+    Outcome::message(text).with("keys", backup.keys()).with("bytes", backup.bytes()).with("manifest", json!(manifest))
+}
+
+/// Writes and verifies the RDB files of one backup. Also returns its partial manifest, which is locked.
+async fn write_files(
+    session: &Session<'_>,
+    survey: Survey,
+    dir: &Path,
+    on_restore: IncompleteRestore,
+) -> Result<(Backup, File)> {
     let complete = dir.join(manifest::NAME);
     let partial = dir.join(manifest::PARTIAL_NAME);
-    if complete.exists() || (dir.exists() && !partial.exists() && !shard_files(dir)?.is_empty()) {
-        bail!("{} already contains a backup; choose another directory", dir.display());
-    }
-    if session.options.dry_run
-        && let Some(dry_run) = session.options.confirm(&plan(&survey, dir))?
-    {
-        return Ok(dry_run);
-    }
     DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)?;
-    let mut marker = File::options().append(true).create(true).mode(0o600).open(&partial).at(&partial)?;
+    let marker = File::options().append(true).create(true).mode(0o600).open(&partial).at(&partial)?;
     if matches!(marker.try_lock(), Err(fs::TryLockError::WouldBlock)) || complete.exists() {
         bail!("another backup is being written to {}", dir.display());
     }
     let discard = || shard_files(dir)?.iter().try_for_each(|path| fs::remove_file(path).at(path));
     discard()?;
-    let started_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let files = collect(session, survey, dir, on_restore).await.map_err(|error| {
+    let backup = collect(session, survey, dir, on_restore).await.map_err(|error| {
         // Deleting the partial backup frees space if the disk is full. If some files cannot be deleted, the partial
         // manifest stays and marks them as incomplete.
         let _ = discard().and_then(|()| fs::remove_file(&partial).at(&partial));
         error.with_hint("No backup was written.")
     })?;
-    let (keys, bytes) = files.iter().fold((0, 0), |(keys, bytes), file| (keys + file.keys, bytes + file.bytes));
-    let text = format!(
-        "Saved {} to {} ({}, {}).",
-        counted(keys, "key"),
-        dir.display(),
-        counted(files.len(), "file"),
-        HumanBytes(bytes)
-    );
-    let manifest = json!(Manifest { version: manifest::VERSION, started_at, files });
+    Ok((backup, marker))
+}
+
+/// Completes a backup, by filling and renaming its partial manifest. No step can fail after the backup is complete.
+fn write_manifest(backup: &Backup, mut marker: File) -> Result<()> {
+    let complete = backup.dir.join(manifest::NAME);
+    let partial = backup.dir.join(manifest::PARTIAL_NAME);
+    let manifest = json!(backup.to_manifest());
     marker.set_len(0).at(&partial)?;
     marker.write_all(format!("{manifest:#}\n").as_bytes()).and_then(|()| marker.sync_all()).at(&partial)?;
-    fs::rename(&partial, &complete).at(&complete)?;
-    sync(dir)?;
-    // Errors are ignored, because the parent directory may not be readable.
-    let _ = sync(&dir.join(".."));
-    Ok(Outcome::message(text).with("keys", keys).with("bytes", bytes).with("manifest", manifest))
+    fs::rename(&partial, &complete).at(&complete)
+}
+
+/// Surveys a cluster whose masters must all be reachable.
+async fn survey_now(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    let survey = survey(session, seed).await?;
+    survey.owners().try_for_each(Node::require_reachable)?;
+    require_slots(survey, seed)
+}
+
+/// Nobody is present to repeat a scheduled run, so it waits for the seed. It accepts a failed master too, for whose
+/// successor `collect` waits.
+async fn await_survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    let deadline = session.options.deadline();
+    let mut is_reported = false;
+    loop {
+        let error = match survey(session, seed).await {
+            Ok(survey) => return require_slots(survey, seed),
+            Err(error) => error,
+        };
+        deadline.retry(error.clone()).await?;
+        if !is_reported {
+            note(&format!("Waiting: {error}"));
+            is_reported = true;
+        }
+    }
+}
+
+fn require_slots(survey: Survey, seed: &Address) -> Result<Survey> {
+    if survey.owners().count() == 0 {
+        bail!("{seed} has not joined a cluster");
+    }
+    Ok(survey)
 }
 
 async fn survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
@@ -175,8 +286,12 @@ async fn survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
     }
 }
 
-fn sync(path: &Path) -> Result<()> {
-    File::open(path).and_then(|file| file.sync_all()).at(path)
+fn sync_directory(dir: &Path) -> Result<()> {
+    match File::open(dir).at(dir)?.sync_all() {
+        // Some network and FUSE file systems cannot sync a directory.
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        result => result.at(dir),
+    }
 }
 
 /// Fetches snapshots until they cover every slot.
@@ -185,7 +300,9 @@ async fn collect(
     mut survey: Survey,
     dir: &Path,
     on_restore: IncompleteRestore,
-) -> Result<Vec<Entry>> {
+) -> Result<Backup> {
+    let started_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut keys_by_slot = SlotCounts::default();
     let mut missing = all_slots();
     let mut files = Vec::new();
     let mut file_count = 0;
@@ -216,12 +333,12 @@ async fn collect(
             let path = dir.join(&name);
             match result {
                 Ok(slots) if !slots.is_empty() => {
-                    let (entry, slots) = verify(&path, name, &slots, &node.address, on_restore)?;
+                    let (entry, slots) = verify(&path, name, &slots, &node.address, on_restore, &mut keys_by_slot)?;
                     missing = missing.without(&slots);
                     if !slots.is_empty() {
                         deadline = None;
                     }
-                    files.push(entry);
+                    files.push((entry, slots));
                     continue;
                 }
                 Ok(_) => {}
@@ -232,7 +349,8 @@ async fn collect(
             }
         }
         if missing.is_empty() {
-            return Ok(files);
+            let keys_by_slot = Some(keys_by_slot);
+            return Ok(Backup { dir: dir.to_owned(), started_at, files, keys_by_slot, falls: Vec::new() });
         }
         let cause = format!("slots {} are not saved yet: {cause}", abbreviate(&missing));
         let deadline = deadline.get_or_insert_with(|| session.options.deadline());
@@ -339,19 +457,21 @@ async fn download(connection: &mut Connection, header: &str, path: &Path, progre
 }
 
 /// Makes a file durable, and verifies that `restore` can decode it. Returns the file's manifest entry and the slots
-/// that the file holds.
+/// that the file holds, and adds its keys to `keys_by_slot`.
 fn verify(
     path: &Path,
     name: String,
     slots: &SlotSet,
     source: &Address,
     on_restore: IncompleteRestore,
+    keys_by_slot: &mut SlotCounts,
 ) -> Result<(Entry, SlotSet)> {
-    sync(path)?;
+    File::open(path).and_then(|file| file.sync_all()).at(path)?;
     let bytes = fs::metadata(path).at(path)?.len();
     let mut file = RdbFile::open(path, slots, &bar("verifying", bytes, BYTES))?;
     let mut keys = 0;
-    while let Some((_, key)) = file.next_key()? {
+    while let Some((slot, key)) = file.next_key()? {
+        keys_by_slot.increment(slot);
         keys += 1;
         if key.db.0 == 0 && key.entry.read().key() == RESTORE_MARKER.as_bytes() {
             report_incomplete_restore(on_restore)?;

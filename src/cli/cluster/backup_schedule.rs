@@ -1,9 +1,8 @@
-//! `russet cluster backup --keep`: the dated backups in one directory, and the rules for deleting them.
+//! `russet cluster backup --keep`: the dated backups in one directory. `backup_retention` chooses which to delete.
 //!
 //! Each backup has a label, which is written before its data. Only a directory whose label names it, this schedule and
 //! this cluster is ever deleted.
 
-use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::num::NonZeroUsize;
@@ -16,13 +15,12 @@ use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::manifest;
+use super::backup_retention::{Census, History};
+use super::manifest::{self, Backup};
+use crate::admin::Result;
 use crate::admin::survey::{Node, Survey};
-use crate::admin::topology::{all_slots, common_slots};
-use crate::admin::{Result, bail};
 use crate::cli::output::{PathContext, counted, note};
 use crate::cli::session::Deadline;
-use crate::cluster::slots::SlotSet;
 
 const LABEL_NAME: &str = "schedule.json";
 const NAME_BYTES_MAX: usize = 64;
@@ -32,58 +30,53 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) struct Arguments {
     /// Write a dated backup below DIR, and then keep only the schedule's newest N backups of this cluster
     #[arg(long, value_name = "N")]
-    keep: Option<NonZeroUsize>,
+    pub(super) keep: Option<NonZeroUsize>,
     /// The schedule's name, such as `hourly`, with which its backups' names begin
     #[arg(long, value_name = "NAME", default_value = "backup", requires = "keep", value_parser = parse_name)]
     schedule: String,
     /// Recognize this cluster's backups by a name [default: by its node IDs, or a standalone server's address]
     #[arg(long, value_name = "NAME", requires = "keep", value_parser = NonEmptyStringValueParser::new())]
-    cluster_name: Option<String>,
+    pub(super) cluster_name: Option<String>,
+    /// Identifies a run that may be retried. If the run already has a complete backup, no other is written
+    #[arg(long, value_name = "ID", requires = "keep", value_parser = NonEmptyStringValueParser::new())]
+    run_id: Option<String>,
 }
 
 pub(super) struct Schedule<'a> {
     dir: &'a Path,
     name: &'a str,
-    keep: NonZeroUsize,
+    run_id: Option<&'a str>,
     /// The node IDs, the address or the name that identify the cluster.
     sources: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Label {
+pub(super) struct Label {
     /// The directory's name. A backup that was renamed no longer belongs to the schedule.
     directory: String,
-    schedule: String,
-    sources: Vec<String>,
+    pub(super) schedule: String,
+    pub(super) sources: Vec<String>,
     /// Orders the backups. It is the Unix time, or higher if the clock has been set back.
-    sequence: u64,
+    pub(super) sequence: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    run_id: Option<String>,
 }
 
 /// A schedule's existing backups of one cluster.
+#[derive(Default)]
 pub(super) struct Backups {
-    keep: NonZeroUsize,
-    /// The newest is first.
-    complete: Vec<Backup>,
+    pub(super) complete: History,
+    /// The highest sequence number of a complete backup.
+    sequence_max: u64,
+    /// The complete backup that an earlier attempt of this run has written.
+    pub(super) of_this_run: Option<Backup>,
     /// The directories of runs that were killed while they wrote or deleted a backup.
     pub(super) interrupted: Vec<PathBuf>,
 }
 
-struct Backup {
-    path: PathBuf,
-    sequence: u64,
-    /// The slots of the shards without keys.
-    empty: SlotSet,
-}
-
 impl<'a> Schedule<'a> {
-    /// None without `--keep`.
-    pub(super) fn new(arguments: &'a Arguments, dir: &'a Path, survey: &Survey) -> Option<Schedule<'a>> {
-        let keep = arguments.keep?;
-        let sources = match &arguments.cluster_name {
-            Some(name) => vec![name.clone()],
-            None => survey.nodes.iter().map(identity).collect(),
-        };
-        Some(Schedule { dir, name: &arguments.schedule, keep, sources })
+    pub(super) fn new(arguments: &'a Arguments, dir: &'a Path, sources: Vec<String>) -> Schedule<'a> {
+        Schedule { dir, name: &arguments.schedule, run_id: arguments.run_id.as_deref(), sources }
     }
 
     /// Creates the schedule's directory, and waits for any other run of the schedule. The result holds the lock.
@@ -106,10 +99,11 @@ impl<'a> Schedule<'a> {
 
     /// Finds this schedule's backups of this cluster, and warns of those that it will never delete.
     pub(super) fn list(&self) -> Result<Backups> {
-        let mut backups = Backups { keep: self.keep, complete: Vec::new(), interrupted: Vec::new() };
+        let mut backups = Backups::default();
         if !self.dir.exists() {
             return Ok(backups);
         }
+        let mut complete = Vec::new();
         let mut foreign_count = 0;
         for entry in fs::read_dir(self.dir).at(self.dir)? {
             let path = entry.at(self.dir)?.path();
@@ -119,8 +113,8 @@ impl<'a> Schedule<'a> {
             } else if is_interrupted(&path)? {
                 backups.interrupted.push(path);
             } else {
-                match slots_of_empty_shards(&path) {
-                    Ok(empty) => backups.complete.push(Backup { path, sequence: label.sequence, empty }),
+                match read_complete(&path) {
+                    Ok(backup) => complete.push((label, backup)),
                     Err(error) => note(&format!("warning: a damaged backup is neither counted nor deleted: {error}")),
                 }
             }
@@ -132,7 +126,14 @@ impl<'a> Schedule<'a> {
                 counted(foreign_count, "backup")
             ));
         }
-        backups.complete.sort_by_key(|backup| Reverse(backup.sequence));
+        complete.sort_by_key(|(label, _)| label.sequence);
+        for (label, backup) in complete {
+            if self.run_id.is_some() && label.run_id.as_deref() == self.run_id {
+                backups.of_this_run = Some(backup.clone());
+            }
+            backups.sequence_max = label.sequence;
+            backups.complete.0.push(Census::of(backup));
+        }
         Ok(backups)
     }
 
@@ -151,12 +152,13 @@ impl<'a> Schedule<'a> {
             dir = self.next_path();
         }
         DirBuilder::new().mode(0o700).create(&dir).at(&dir)?;
-        let successor = earlier.complete.first().map_or(0, |newest| newest.sequence.saturating_add(1));
+        let successor = earlier.sequence_max.saturating_add(1);
         let label = json!(Label {
             directory: dir.file_name().unwrap_or_default().display().to_string(),
             schedule: self.name.to_owned(),
             sources: self.sources.clone(),
             sequence: successor.max(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()),
+            run_id: self.run_id.map(str::to_owned),
         });
         let path = dir.join(LABEL_NAME);
         let written = File::create_new(&path).and_then(|mut file| {
@@ -176,8 +178,7 @@ impl<'a> Schedule<'a> {
         if dir.is_symlink() {
             return None;
         }
-        let bytes = fs::read(dir.join(LABEL_NAME)).ok()?;
-        let label: Label = serde_json::from_slice(&bytes).ok()?;
+        let label = Label::read(dir)?;
         (label.schedule == self.name && dir.file_name()? == label.directory.as_str()).then_some(label)
     }
 
@@ -188,43 +189,16 @@ impl<'a> Schedule<'a> {
     }
 }
 
-impl Backups {
-    /// The backups to delete once a new one is complete, oldest first. `empty` are the slots of its empty shards.
-    ///
-    /// For each of those shards, the newest intact backup with keys stays.
-    pub(super) fn obsolete_after(&self, mut empty: SlotSet) -> Vec<PathBuf> {
-        let mut obsolete = Vec::new();
-        for (index, backup) in self.complete.iter().enumerate() {
-            let has_missing_keys = !empty.without(&backup.empty).is_empty();
-            let is_surplus = index + 1 >= self.keep.get();
-            if has_missing_keys {
-                // A backup that fails its verification stays too, because the failure may be temporary.
-                if has_valid_checksums(&backup.path) {
-                    empty = common_slots(&empty, &backup.empty);
-                }
-            } else if is_surplus {
-                obsolete.push(backup.path.clone());
-            }
-        }
-        obsolete.reverse();
-        obsolete
+impl Label {
+    pub(super) fn read(dir: &Path) -> Option<Label> {
+        let bytes = fs::read(dir.join(LABEL_NAME)).ok()?;
+        serde_json::from_slice(&bytes).ok()
     }
 }
 
-/// The slots of the shards that have no keys in the backup in `dir`. Fails if its manifest is invalid, or if a file is
-/// missing or truncated.
-pub(super) fn slots_of_empty_shards(dir: &Path) -> Result<SlotSet> {
-    let mut empty = all_slots();
-    for (entry, slots) in manifest::read(&dir.join(manifest::NAME))? {
-        let path = dir.join(&entry.name);
-        if fs::metadata(&path).at(&path)?.len() != entry.bytes {
-            bail!("the size of {} differs from that in its manifest", path.display());
-        }
-        if entry.keys > 0 {
-            empty = empty.without(&slots);
-        }
-    }
-    Ok(empty)
+/// The sources that identify a cluster without a name.
+pub(super) fn identify(survey: &Survey) -> Vec<String> {
+    survey.nodes.iter().map(identity).collect()
 }
 
 /// Deletes a backup's own files, in an order that lets a later run finish the work. Other files in `dir` stay.
@@ -248,12 +222,13 @@ pub(super) fn delete(dir: &Path) -> Result<()> {
     }
 }
 
-fn has_valid_checksums(dir: &Path) -> bool {
-    let Ok(files) = manifest::read(&dir.join(manifest::NAME)) else { return false };
-    files.iter().all(|(entry, _)| manifest::sha256(&dir.join(&entry.name)).is_ok_and(|sum| sum == entry.sha256))
+fn read_complete(dir: &Path) -> Result<Backup> {
+    let backup = Backup::read(dir)?;
+    backup.check_sizes()?;
+    Ok(backup)
 }
 
-fn is_interrupted(dir: &Path) -> Result<bool> {
+pub(super) fn is_interrupted(dir: &Path) -> Result<bool> {
     if dir.join(manifest::NAME).exists() {
         return Ok(false);
     }

@@ -1,7 +1,8 @@
 //! The backup format: RDB files and `manifest.json`, which is written last. The manifest assigns every slot to exactly one
 //! file. A file's keys in other slots are not part of the backup.
 
-use std::fs::File;
+use std::fmt;
+use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -12,23 +13,41 @@ use super::rdb_file;
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
+use crate::base::slot::{SLOTS, Slot};
 use crate::cli::output::PathContext;
 use crate::cluster::slots::SlotSet;
 
 pub(super) const NAME: &str = "manifest.json";
 /// Marks an unfinished backup, and is locked while the backup runs.
 pub(super) const PARTIAL_NAME: &str = "manifest.json.partial";
-pub(super) const VERSION: u32 = 1;
+const VERSION: u32 = 1;
 
-#[derive(Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub(super) version: u32,
+/// A backup, as its validated manifest describes it.
+#[derive(Clone)]
+pub(super) struct Backup {
+    pub(super) dir: PathBuf,
     /// Unix time in seconds.
     pub(super) started_at: u64,
-    pub(super) files: Vec<Entry>,
+    /// Each file's entry and slots.
+    pub(super) files: Vec<(Entry, SlotSet)>,
+    /// None unless a schedule has written the backup, and in releases up to 0.6.0.
+    pub(super) keys_by_slot: Option<SlotCounts>,
+    pub(super) falls: Vec<RecordedFall>,
 }
 
+/// The stored form of `Backup`. Every release ignores the fields that it does not know.
 #[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u32,
+    started_at: u64,
+    files: Vec<Entry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    keys_by_slot: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    falls: Vec<RecordedFall>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) name: String,
     pub(super) bytes: u64,
@@ -37,40 +56,145 @@ pub(super) struct Entry {
     pub(super) slots: String,
     /// The number of the file's keys that are in `slots`.
     pub(super) keys: u64,
-    /// The address of the master that produced the file. It is informational only.
+    /// The address of the master that produced the file.
     pub(super) source: String,
 }
 
-/// Reads and validates a manifest. Returns each file's entry and slots.
-pub(super) fn read(path: &Path) -> Result<Vec<(Entry, SlotSet)>> {
-    #[derive(Deserialize)]
-    struct Header {
-        version: u32,
-    }
-    let bytes = std::fs::read(path).at(path)?;
-    let path = path.display();
-    let invalid = |error| format!("{path} is not a valid manifest: {error}");
-    let Header { version } = serde_json::from_slice(&bytes).map_err(invalid)?;
-    if version != VERSION {
-        bail!("{path} has format version {version}, but this program reads version {VERSION}");
-    }
-    let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
-    let mut missing = all_slots();
-    let mut files = Vec::new();
-    for entry in manifest.files {
-        if entry.name.contains('/') {
-            bail!("{path}: {:?} is not a plain file name", entry.name);
+/// A loss of keys for which a schedule spares an earlier backup; see `backup_retention`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct RecordedFall {
+    /// The directory name of the last backup before the fall.
+    pub(super) after: String,
+    pub(super) slots: String,
+}
+
+/// The number of keys in each slot. As text, the numbers are separated by spaces.
+#[derive(Clone)]
+pub(super) struct SlotCounts(Vec<u64>);
+
+impl Backup {
+    /// Reads and validates the manifest in `dir`.
+    pub(super) fn read(dir: &Path) -> Result<Backup> {
+        #[derive(Deserialize)]
+        struct Header {
+            version: u32,
         }
-        let Some(slots) = parse_slots(&entry.slots).filter(|slots| slots.without(&missing).is_empty()) else {
-            bail!("{path}: the slots of {} are invalid or overlap those of another file", entry.name);
-        };
-        missing = missing.without(&slots);
-        files.push((entry, slots));
+        let path = dir.join(NAME);
+        let bytes = fs::read(&path).at(&path)?;
+        let path = path.display();
+        let invalid = |error| format!("{path} is not a valid manifest: {error}");
+        let Header { version } = serde_json::from_slice(&bytes).map_err(invalid)?;
+        if version != VERSION {
+            bail!("{path} has format version {version}, but this program reads version {VERSION}");
+        }
+        let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
+        let mut missing = all_slots();
+        let mut files = Vec::new();
+        for entry in manifest.files {
+            if entry.name.contains('/') {
+                bail!("{path}: {:?} is not a plain file name", entry.name);
+            }
+            let Some(slots) = parse_slots(&entry.slots).filter(|slots| slots.without(&missing).is_empty()) else {
+                bail!("{path}: the slots of {} are invalid or overlap those of another file", entry.name);
+            };
+            missing = missing.without(&slots);
+            files.push((entry, slots));
+        }
+        if !missing.is_empty() {
+            bail!("{path}: no file contains slots {}", abbreviate(&missing));
+        }
+        // Invalid counts must not prevent a restore, which does not need them.
+        let keys_by_slot = manifest.keys_by_slot.as_deref().and_then(SlotCounts::parse);
+        Ok(Backup { dir: dir.to_owned(), started_at: manifest.started_at, files, keys_by_slot, falls: manifest.falls })
     }
-    if !missing.is_empty() {
-        bail!("{path}: no file contains slots {}", abbreviate(&missing));
+
+    pub(super) fn to_manifest(&self) -> Manifest {
+        Manifest {
+            version: VERSION,
+            started_at: self.started_at,
+            files: self.entries().cloned().collect(),
+            keys_by_slot: self.keys_by_slot.as_ref().map(SlotCounts::to_string),
+            falls: self.falls.clone(),
+        }
     }
-    Ok(files)
+
+    pub(super) fn keys(&self) -> u64 {
+        self.entries().map(|entry| entry.keys).fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.entries().map(|entry| entry.bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Fails if a file is missing or truncated.
+    pub(super) fn check_sizes(&self) -> Result<()> {
+        for entry in self.entries() {
+            let path = self.dir.join(&entry.name);
+            let bytes = file_size(&path)?;
+            if bytes != entry.bytes {
+                bail!("{} has {bytes} bytes, but the manifest lists {}", path.display(), entry.bytes);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_checksums(&self) -> Result<()> {
+        for entry in self.entries() {
+            let path = self.dir.join(&entry.name);
+            entry.check_checksum(&path, &sha256(&path)?)?;
+        }
+        Ok(())
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.files.iter().map(|(entry, _)| entry)
+    }
+}
+
+impl Entry {
+    pub(super) fn check_checksum(&self, path: &Path, sha256: &str) -> Result<()> {
+        if self.sha256 != sha256 {
+            bail!("{} is corrupt: its checksum differs from the manifest's", path.display());
+        }
+        Ok(())
+    }
+}
+
+impl SlotCounts {
+    fn parse(text: &str) -> Option<SlotCounts> {
+        let counts: Vec<u64> = text.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
+        (counts.len() == SLOTS).then_some(SlotCounts(counts))
+    }
+
+    pub(super) fn increment(&mut self, slot: Slot) {
+        self.0[slot.index()] += 1;
+    }
+
+    pub(super) fn sum(&self, slots: &SlotSet) -> u64 {
+        slots.iter().map(|slot| self.0[slot.index()]).fold(0, u64::saturating_add)
+    }
+}
+
+impl Default for SlotCounts {
+    fn default() -> SlotCounts {
+        SlotCounts(vec![0; SLOTS])
+    }
+}
+
+impl fmt::Display for SlotCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words: Vec<String> = self.0.iter().map(u64::to_string).collect();
+        f.write_str(&words.join(" "))
+    }
+}
+
+/// Fails for a pipe or a device, which cannot be read twice.
+pub(super) fn file_size(path: &Path) -> Result<u64> {
+    let metadata = fs::metadata(path).at(path)?;
+    if !metadata.is_file() {
+        bail!("{} is not a regular file", path.display());
+    }
+    Ok(metadata.len())
 }
 
 pub(super) fn shard_file_name(number: usize) -> String {

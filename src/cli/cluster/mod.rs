@@ -3,6 +3,8 @@
 
 mod add_node;
 mod backup;
+mod backup_list;
+mod backup_retention;
 mod backup_schedule;
 mod balance;
 mod call;
@@ -78,6 +80,9 @@ pub(super) enum Command {
     RotatePassword(rotate_password::Arguments),
     /// Save an RDB file per shard or of one server, and a manifest with checksums
     Backup(backup::Arguments),
+    /// Show the age, keys, size and state of the backups in a directory
+    #[command(after_help = "Exit code: 1 if the directory cannot be read, or if --verify or --max-age fails.")]
+    ListBackups(backup_list::Arguments),
     /// Load a backup or RDB files into a running cluster of any size, or into one server
     Restore(restore::Arguments),
 }
@@ -98,7 +103,7 @@ impl Seed {
 impl Command {
     fn endpoints(&self) -> Vec<&Endpoint> {
         match self {
-            Command::Local(_) => Vec::new(),
+            Command::Local(_) | Command::ListBackups(_) => Vec::new(),
             Command::Create(arguments) => arguments.nodes.iter().collect(),
             Command::AddNode(arguments) => arguments.new.iter().chain([&arguments.seed.endpoint]).collect(),
             Command::Failover(arguments) => vec![&arguments.node],
@@ -121,14 +126,16 @@ impl Command {
 }
 
 pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome> {
-    if let Command::Local(arguments) = command {
-        return local::cluster(arguments, options).await;
+    match command {
+        Command::Local(arguments) => return local::cluster(arguments, options).await,
+        Command::ListBackups(arguments) => return backup_list::run(arguments),
+        _ => {}
     }
     let endpoints = command.endpoints();
     endpoints.iter().try_for_each(|endpoint| endpoint.require_no_db())?;
     let session = &Session::new(options, &options.connection.server_config()?, &endpoints)?;
     let work: LocalBoxFuture<'_, Result<Outcome>> = match command {
-        Command::Local(_) => unreachable!("a local cluster has its own credentials"),
+        Command::Local(_) | Command::ListBackups(_) => unreachable!("these commands need no session"),
         Command::Create(arguments) => Box::pin(create::run(session, arguments)),
         Command::Status(seed) => Box::pin(status::run(session, seed.address())),
         Command::Check(arguments) => Box::pin(check::run(session, arguments)),

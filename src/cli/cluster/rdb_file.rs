@@ -11,8 +11,10 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::base::time::UnixMillis;
 use crate::cli::output::PathContext;
 use crate::cluster::slots::SlotSet;
+use crate::config::Config;
 use crate::keyspace::load::LoadedKey;
 use crate::persistence::convert;
+use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{Item, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::reactor::start::random_seed;
@@ -31,10 +33,21 @@ pub(in crate::cli) struct RdbFile {
 impl RdbFile {
     /// Opens an RDB file. Reading advances `bar` by the number of bytes read.
     pub(in crate::cli) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
+        RdbFile::open_with_encodings(path, slots, bar, &Config::default())
+    }
+
+    /// Like `open`, but values get the encodings that a server with this configuration would give them.
+    pub(super) fn open_with_encodings(
+        path: &Path,
+        slots: &SlotSet,
+        bar: &ProgressBar,
+        config: &Config,
+    ) -> Result<RdbFile> {
         let file = File::open(path).at(path)?;
         let size = file.metadata().at(path)?.len();
         let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
-        let options = convert::load_options(seed, usize::from(u16::MAX), UnixMillis(0));
+        let mut options = convert::load_options(seed, usize::from(u16::MAX), UnixMillis(0));
+        options.limits = BuildLimits::new(config, seed);
         let loader = RdbLoader::new(Reader::of_stream(Box::new(bar.wrap_read(file)), Some(size)), options);
         Ok(RdbFile {
             path: path.to_owned(),

@@ -145,7 +145,7 @@ impl Totals {
     }
 }
 
-pub(super) fn memory_usage(entry: EntryRef<'_>) -> u64 {
+fn memory_usage(entry: EntryRef<'_>) -> u64 {
     (Db::entry_overhead(entry) + if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 })
         as u64
 }

@@ -162,8 +162,13 @@ fn an_interrupted_restore_fails_visibly_and_can_be_repeated() {
     lab.call::<()>(2, "CONFIG SET maxmemory 3mb");
     lab.fails(restore, "would need about");
     assert_eq!(lab.key_count(), 0);
-    lab.fails(&format!("{restore} --allow-eviction"), "OOM");
+    lab.fails(&format!("{restore} --allow-eviction"), "cannot evict");
+    assert_eq!(lab.key_count(), 0);
     lab.call::<()>(2, "CONFIG SET maxmemory 0 maxmemory-policy allkeys-random");
+    // This pattern admits the tool's own keys, so the restore passes its checks.
+    lab.call::<()>(2, "ACL SETUSER default resetkeys ~*russet:restore-in-progress");
+    lab.fails(restore, "The restore is incomplete");
+    lab.call::<()>(2, "ACL SETUSER default allkeys");
     lab.fails(&format!("cluster restore @0 {SAMPLE} --yes"), "pass --flush");
     expect(&mut lab.tool(restore), 0, "repeat an interrupted restore");
     assert_eq!(contents(&lab), saved);
@@ -176,7 +181,9 @@ fn eviction_during_a_restore_is_an_error() {
     // A paused replica keeps the restore from finishing.
     lab.call::<()>(3, "CLIENT PAUSE 600000 WRITE");
     let restore = format!("cluster restore @0 {SAMPLE} --yes");
-    let is_waiting = || lab.call::<String>(0, "CLIENT LIST").contains("cmd=wait");
+    // The checks send WAIT too, but on a connection without a name.
+    let is_writer_waiting = |client: &str| client.contains("cmd=wait") && !client.contains(" name= ");
+    let is_waiting = || lab.call::<String>(0, "CLIENT LIST").lines().any(is_writer_waiting);
     let killed = lab.spawn(&restore);
     wait_until(is_waiting);
     kill(killed);
@@ -218,7 +225,7 @@ fn an_rdb_file_of_redis_is_restored() {
 fn a_missing_permission_stops_a_restore_before_it_deletes_keys() {
     let lab = Lab::cluster(3, 0, "");
     lab.fill(30, "value");
-    for rule in ["-set", "-ping"] {
+    for rule in ["-set", "-ping", "-del", "-wait"] {
         lab.ok(&format!("cluster call @0 -- ACL SETUSER operator on nopass ~* +@all {rule}"));
         lab.fails(&format!("cluster restore @0 {SAMPLE} --user operator --flush --yes"), "NOPERM");
         assert_eq!(lab.key_count(), 30);

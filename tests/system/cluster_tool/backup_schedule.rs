@@ -1,13 +1,16 @@
-//! Dated backups, their deletion, and the systemd unit that writes them.
+//! Dated backups and their deletion.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use rustix::process::Signal;
+use serde_json::{Map, Value};
 
 use super::harness::{Lab, RUSSET, expect, kill, wait_until};
 
-fn standalone() -> Lab {
+pub(super) fn standalone() -> Lab {
     let mut lab = Lab::new();
     lab.start(0, RUSSET, "--cluster-enabled no");
     lab.ok("ping @0 --wait 60");
@@ -16,15 +19,22 @@ fn standalone() -> Lab {
 }
 
 /// Returns the new backup's directory.
-fn back_up(lab: &Lab, arguments: &str) -> PathBuf {
+pub(super) fn back_up(lab: &Lab, arguments: &str) -> PathBuf {
     lab.dir.join(lab.json(&format!("cluster backup @0 {arguments}"))["directory"].as_str().expect("a directory"))
 }
 
-fn listed(lab: &Lab) -> Vec<PathBuf> {
+pub(super) fn listed(lab: &Lab) -> Vec<PathBuf> {
     let entries = fs::read_dir(lab.dir.join("all")).expect("a directory");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_dir()).collect();
     paths.sort();
     paths
+}
+
+pub(super) fn edit_manifest(backup: &Path, edit: impl FnOnce(&mut Map<String, Value>)) {
+    let path = backup.join("manifest.json");
+    let mut manifest = serde_json::from_slice(&fs::read(&path).expect("a manifest")).expect("an object");
+    edit(&mut manifest);
+    fs::write(path, Value::Object(manifest).to_string()).expect("a manifest");
 }
 
 #[test]
@@ -172,6 +182,53 @@ fn an_undeletable_backup_prevents_no_later_backup_or_deletion() {
 }
 
 #[test]
+fn a_retried_run_writes_no_second_backup() {
+    let mut lab = standalone();
+    let options = |id: &str| format!("all --keep 2 --cluster-name shop --run-id {id}");
+    let [stuck, second] = ["monday", "tuesday"].map(|id| back_up(&lab, &options(id)));
+    let obstacle = stuck.join("russet-shard-009.rdb");
+    fs::create_dir(&obstacle).expect("a directory");
+    let run = format!("cluster backup @0 {}", options("wednesday"));
+    lab.fails(&run, "is complete");
+    let third = listed(&lab).pop().expect("a backup");
+    lab.fails(&run, "is complete");
+
+    lab.stop(0, Signal::KILL);
+    fs::remove_dir(obstacle).expect("a deletion");
+    assert_eq!(lab.json(&run)["written"], false);
+    assert_eq!(listed(&lab), [second, third]);
+}
+
+#[test]
+fn a_scheduled_run_waits_for_its_first_address() {
+    let mut lab = Lab::new();
+    lab.fails("cluster backup @0 all --keep 1 --wait 1", "timed out after 1 s");
+    let mut command = lab.tool("cluster backup @0 all --keep 1 --wait 120");
+    let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the tool starts");
+    let mut line = String::new();
+    BufReader::new(tool.stderr.as_mut().expect("a pipe")).read_line(&mut line).expect("a line");
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    assert!(tool.wait().expect("an exit status").success());
+    assert!(line.starts_with("Waiting: "), "{line}");
+    assert_eq!(listed(&lab).len(), 1);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_failed_fsync_of_a_directory_deletes_no_complete_backup() {
+    let lab = standalone();
+    back_up(&lab, "all --keep 1");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/cluster_tool/directory_fsync.c");
+    for (failure, code, text, backup_count) in [("EINVAL", 0, "Deleted", 1), ("EIO", 1, "is complete", 2)] {
+        let library = lab.dir.join(format!("{failure}.so"));
+        let mut compiler = std::process::Command::new("cc");
+        expect(compiler.args(["-shared", "-fPIC", &format!("-DFAILURE={failure}"), source, "-o"]).arg(&library), 0, "");
+        expect(lab.tool("cluster backup @0 all --keep 1").env("LD_PRELOAD", library), code, text);
+        assert_eq!(lab.ok("cluster list-backups all --verify").matches("verified").count(), backup_count);
+    }
+}
+
+#[test]
 fn a_corrupt_backup_does_not_displace_the_last_intact_one() {
     let lab = standalone();
     let [intact, corrupt] = [(); 2].map(|()| back_up(&lab, "all --keep 2"));
@@ -182,28 +239,4 @@ fn a_corrupt_backup_does_not_displace_the_last_intact_one() {
     lab.call::<()>(0, "FLUSHALL");
     let empty = back_up(&lab, "all --keep 2");
     assert_eq!(listed(&lab), [intact, corrupt, empty]);
-}
-
-#[test]
-fn a_backup_of_the_systemd_unit_can_be_restored() {
-    let lab = standalone();
-    lab.call::<()>(0, "CONFIG SET requirepass secret");
-    fs::write(lab.dir.join("russet.conf"), "requirepass secret").expect("a file");
-    let unit = include_str!("../../../deploy/packaging/russet-backup.service");
-    let values = |prefix| unit.lines().filter_map(move |line| line.strip_prefix(prefix));
-    let mut command = values("ExecStart=/usr/bin/russet ").next().expect("a command").to_owned();
-    for (name, value) in values("Environment=").filter_map(|assignment| assignment.split_once('=')) {
-        command = command.replace(&format!("${{{name}}}"), value);
-    }
-    let writable = format!("/var/lib/{}", values("StateDirectory=").next().expect("a directory"));
-    for (installed, local) in [("127.0.0.1:6379", "@0"), ("/etc/russet/", ""), (&writable, "all")] {
-        assert!(command.contains(installed), "{command}");
-        command = command.replace(installed, local);
-    }
-    lab.ok(&command);
-
-    let target = standalone();
-    target.call::<()>(0, "FLUSHALL");
-    target.ok(&format!("cluster restore @0 {} --yes", listed(&lab)[0].display()));
-    assert_eq!(target.call::<String>(0, "GET key"), "kept");
 }

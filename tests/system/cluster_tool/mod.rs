@@ -1,6 +1,8 @@
 //! `russet cluster` and the other subcommands, against real processes.
 
 mod backup;
+mod backup_list;
+mod backup_retention;
 mod backup_schedule;
 mod bucket;
 mod chained_replica;
@@ -13,5 +15,7 @@ mod local;
 mod migrate;
 mod pinned;
 mod pod;
+mod restore_memory;
+mod restore_prefix;
 mod scale;
 mod settings;

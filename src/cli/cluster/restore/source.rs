@@ -1,22 +1,22 @@
 //! Finds the files to restore, and verifies them completely before the cluster is changed.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 
-use super::MARKER;
+use super::demand::{Demand, IndexDefinition, Meter};
+use super::target::{Layout, Target};
 use super::writer::encode_payload;
+use super::{Arguments, MARKER};
 use crate::admin::topology::all_slots;
 use crate::admin::{Result, bail};
-use crate::base::pinned::PinnedDatabases;
 use crate::base::sha::sha256_hex;
-use crate::base::slot::SLOTS;
-use crate::cli::cluster::manifest::{self, Entry};
+use crate::cli::cluster::backup_list;
+use crate::cli::cluster::manifest::{self, Backup, Entry};
 use crate::cli::cluster::rdb_file::{self, RdbFile};
-use crate::cli::estimate::memory_usage;
-use crate::cli::output::{BYTES, PathContext, bar};
+use crate::cli::key_filter::KeyFilter;
+use crate::cli::output::{BYTES, bar};
 use crate::cluster::slots::SlotSet;
 use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
@@ -44,11 +44,13 @@ pub(super) struct Source {
     now_ms: i64,
     pub(super) keys: u64,
     pub(super) expired_keys: u64,
-    /// The pinned databases of the destination, which may differ from those of the files.
-    pub(super) pinned: PinnedDatabases,
-    /// The memory that the keys need, indexed by their slots in the destination cluster.
-    pub(super) memory_by_slot: Vec<u64>,
-    /// The compression codec, if the destination compresses values. `memory_by_slot` then holds the compressed sizes.
+    pub(super) filter: KeyFilter,
+    pub(super) unselected_keys: u64,
+    /// The memory that each master needs, in the order of `Survey::owners`.
+    pub(super) demands: Vec<Demand>,
+    /// The target's indexes that `demands` omits.
+    pub(super) unmeasured_indexes: Vec<Vec<u8>>,
+    /// The compression codec, if the target compresses values.
     codec: Option<Codec>,
     pub(super) highest_db: u16,
     /// The largest payload's size and key.
@@ -64,51 +66,106 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn verify(
-        paths: &[PathBuf],
-        now_ms: i64,
-        codec: Option<Codec>,
-        pinned: PinnedDatabases,
-    ) -> Result<Source> {
-        let mut source = Source { now_ms, codec, pinned, memory_by_slot: vec![0; SLOTS], ..Source::default() };
+    pub(super) fn verify(arguments: &Arguments, target: &Target) -> Result<Source> {
+        let layout = &target.layout;
+        let mut source = Source {
+            now_ms: target.now_ms(),
+            filter: KeyFilter::new(&arguments.prefix, &arguments.exclude_prefix),
+            codec: layout.compresses_values.then(Codec::default),
+            ..Source::default()
+        };
         let mut files = Vec::new();
-        for path in paths {
+        for path in &arguments.paths {
             files.extend(find_files(path)?);
         }
-        for SourceFile { path, entry, .. } in &files {
-            let metadata = fs::metadata(path).at(path)?;
-            if !metadata.is_file() {
-                bail!("{} is not a regular file", path.display());
-            }
-            if let Some(entry) = entry.as_ref().filter(|entry| entry.bytes != metadata.len()) {
-                bail!("{} has {} bytes, but the manifest lists {}", path.display(), metadata.len(), entry.bytes);
-            }
-            source.bytes += metadata.len();
+        for file in &files {
+            source.bytes += manifest::file_size(&file.path)?;
         }
+        for file in &files {
+            source.check_checksum(file)?;
+            if source.filter.selects_all() {
+                source.read_catalog(file)?;
+            }
+        }
+        let indexes = source.resulting_indexes(layout, arguments);
+        let mut meters: Vec<Meter> =
+            layout.policies.iter().map(|policy| Meter::new(layout, policy, &indexes)).collect();
         let bar = bar("verifying", source.bytes, BYTES);
-        files.iter().try_for_each(|file| source.scan(file, &bar))?;
-        Ok(Source { files, ..source })
+        for file in &files {
+            source.scan(file, layout, &mut meters, &bar)?;
+        }
+        if source.keys == 0 && !source.filter.selects_all() {
+            bail!(
+                "the prefixes {:?} select no unexpired key of the files; a prefix is not a pattern",
+                arguments.prefix
+            );
+        }
+        Ok(Source { files, demands: meters.into_iter().map(Meter::finish).collect(), ..source })
     }
 
-    pub(super) fn includes(&self, entry: EntryRef<'_>) -> bool {
-        entry.key() != MARKER.as_bytes() && entry.expire_at().is_none_or(|at| at > self.now_ms)
+    pub(super) fn selects(&self, entry: EntryRef<'_>) -> bool {
+        entry.key() != MARKER.as_bytes() && self.filter.has_key(entry.key())
     }
 
-    fn scan(&mut self, file: &SourceFile, bar: &ProgressBar) -> Result<()> {
+    pub(super) fn has_expired(&self, entry: EntryRef<'_>) -> bool {
+        entry.expire_at().is_some_and(|at| at <= self.now_ms)
+    }
+
+    /// Also adds the checksum to the fingerprint.
+    fn check_checksum(&mut self, file: &SourceFile) -> Result<()> {
         let sha256 = manifest::sha256(&file.path)?;
-        if file.entry.as_ref().is_some_and(|entry| entry.sha256 != sha256) {
-            bail!("{} is corrupt: its checksum differs from the manifest's", file.path.display());
+        if let Some(entry) = &file.entry {
+            entry.check_checksum(&file.path, &sha256)?;
         }
         self.fingerprint = sha256_hex(format!("{}{sha256}", self.fingerprint).as_bytes());
-        let mut rdb = RdbFile::open(&file.path, &file.slots, bar)?;
+        Ok(())
+    }
+
+    /// Reads the index definitions that precede a file's keys.
+    fn read_catalog(&mut self, file: &SourceFile) -> Result<()> {
+        let mut rdb = RdbFile::open(&file.path, &all_slots(), &ProgressBar::hidden())?;
+        rdb.next_key()?;
+        self.adopt_if_newer(rdb.catalog);
+        Ok(())
+    }
+
+    fn adopt_if_newer(&mut self, catalog: Catalog) {
+        if catalog.stamp() > self.catalog.stamp() {
+            self.catalog = catalog;
+        }
+    }
+
+    /// The indexes that the target will have: those of the files, and its own unless --flush replaces them.
+    fn resulting_indexes(&mut self, layout: &Layout, arguments: &Arguments) -> Vec<IndexDefinition> {
+        let mut indexes = IndexDefinition::all_of(&self.catalog);
+        for existing in &layout.indexes {
+            if arguments.flush && self.catalog.position(&existing.name).is_some() {
+                continue;
+            }
+            indexes.retain(|index| index.schema.name != existing.name);
+            match existing.to_catalog() {
+                Some(catalog) => indexes.extend(IndexDefinition::all_of(&catalog)),
+                None => self.unmeasured_indexes.push(existing.name.clone()),
+            }
+        }
+        indexes
+    }
+
+    /// Decodes and measures every key of a file.
+    fn scan(&mut self, file: &SourceFile, layout: &Layout, meters: &mut [Meter], bar: &ProgressBar) -> Result<()> {
+        let mut rdb = RdbFile::open_with_encodings(&file.path, &file.slots, bar, &layout.encoding_config())?;
         let earlier = self.occupied.clone();
         let mut keys = 0;
         let mut payload = Vec::new();
         while let Some((slot, mut key)) = rdb.next_key()? {
             let entry = key.entry.read();
             keys += 1;
-            if !self.includes(entry) {
-                self.expired_keys += u64::from(entry.expire_at().is_some());
+            if !self.selects(entry) {
+                self.unselected_keys += 1;
+                continue;
+            }
+            if self.has_expired(entry) {
+                self.expired_keys += 1;
                 continue;
             }
             self.keys += 1;
@@ -117,11 +174,13 @@ impl Source {
             if earlier.has(slot) {
                 self.overlapping.get_or_insert_with(|| file.path.clone());
             }
-            // Every collection is encoded and measured, because the memory size of a large collection is only a sampled
-            // estimate.
+            let target_slot = layout.pinned.slot_in(key.db.0, entry.key());
+            let meter = &mut meters[layout.master_of(target_slot)];
+            // The entry of a collection does not reveal its size, so every collection is encoded.
             if entry.allocated_bytes() >= LARGE_VALUE_BYTES || matches!(entry.value(), Value::Object(_)) {
                 encode_payload(&mut payload, entry);
                 let size = (payload.len() + entry.key().len()) as u64;
+                meter.add_request(size);
                 if size > self.largest.0 {
                     self.largest = (size, entry.key().to_vec());
                 }
@@ -129,15 +188,16 @@ impl Source {
             if let Some(codec) = &self.codec {
                 codec.compress_entry(&mut key.entry);
             }
-            let destination = self.pinned.slot_in(key.db.0, key.entry.read().key());
-            self.memory_by_slot[destination.index()] += memory_usage(key.entry.read());
+            meter.add_key(key.db.0, target_slot, key.entry);
         }
         if let Some(entry) = file.entry.as_ref().filter(|entry| entry.keys != keys) {
             bail!("{} has {keys} keys in its slots, but the manifest lists {}", file.path.display(), entry.keys);
         }
-        if rdb.catalog.stamp() > self.catalog.stamp() {
-            self.catalog = rdb.catalog;
+        if !self.filter.selects_all() {
+            return Ok(());
         }
+        // Dictionaries can follow the keys.
+        self.adopt_if_newer(rdb.catalog);
         for code in rdb.libraries {
             let header = code.split(|byte| *byte == b'\n').next().unwrap_or_default().to_vec();
             self.has_library_conflict |= self.libraries.insert(header, code.clone()).is_some_and(|other| other != code);
@@ -152,9 +212,11 @@ fn find_files(path: &Path) -> Result<Vec<SourceFile>> {
         return Ok(vec![plain(path.to_owned())]);
     }
     if path.join(manifest::NAME).exists() {
+        let backup = Backup::read(path)?;
+        backup.check_sizes()?;
         let listed =
             |(entry, slots): (Entry, SlotSet)| SourceFile { path: path.join(&entry.name), slots, entry: Some(entry) };
-        return Ok(manifest::read(&path.join(manifest::NAME))?.into_iter().map(listed).collect());
+        return Ok(backup.files.into_iter().map(listed).collect());
     }
     let paths = rdb_file::list(path)?;
     if path.join(manifest::PARTIAL_NAME).exists() || paths.iter().any(|path| manifest::is_shard_file(path)) {
@@ -165,7 +227,12 @@ fn find_files(path: &Path) -> Result<Vec<SourceFile>> {
         bail!("{} is an AOF directory; convert it with `russet convert` first", path.display());
     }
     if paths.is_empty() {
-        bail!("{} contains neither a backup nor RDB files", path.display());
+        let backups = backup_list::list(path)?;
+        if backups.is_empty() {
+            bail!("{} contains neither a backup nor RDB files", path.display());
+        }
+        let listing = backup_list::render(&backups);
+        bail!("{} is a directory of backups; pass the path of one of them:\n{}", path.display(), listing.trim_end());
     }
     Ok(paths.into_iter().map(plain).collect())
 }

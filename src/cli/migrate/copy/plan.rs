@@ -74,8 +74,8 @@ fn describe_keys(job: &Job<'_>, Masters { source, target, .. }: &Masters) -> Vec
         Some(to) => format!("  database {from} to database {to}"),
         None => format!("  omit database {from}"),
     }));
-    plan.extend(scope.prefixes.iter().map(|prefix| format!("  keys that start with {prefix:?}")));
-    plan.extend(scope.excluded_prefixes.iter().map(|prefix| format!("  omit keys that start with {prefix:?}")));
+    plan.extend(scope.filter.prefixes.iter().map(|prefix| format!("  keys that start with {prefix:?}")));
+    plan.extend(scope.filter.excluded_prefixes.iter().map(|prefix| format!("  omit keys that start with {prefix:?}")));
     plan.extend(copy.rate.map(|rate| format!("  at most {} per second", HumanBytes(rate))));
     plan.push(match job.progress.borrow().claimed {
         0 => format!("record the copied keys in {}", copy.progress_file.display()),
@@ -116,7 +116,7 @@ async fn check_filters(job: &Job<'_>, Masters { source, .. }: &Masters, findings
     if scope.covers(source) {
         return Ok(());
     }
-    let mut unmatched: Vec<&String> = scope.prefixes.iter().collect();
+    let mut unmatched: Vec<&String> = scope.filter.prefixes.iter().collect();
     for db in scope.pairs(source).into_keys() {
         let mut database = Database::new(&job.source.session, source, db);
         let mut scan = Scan::default();
@@ -141,7 +141,7 @@ async fn check_filters(job: &Job<'_>, Masters { source, .. }: &Masters, findings
             None => findings.warnings.push(format!("no key starts with {prefix:?}")),
         }
     }
-    for prefix in scope.excluded_prefixes.iter().filter(|prefix| prefix.contains(['*', '?'])) {
+    for prefix in scope.filter.excluded_prefixes.iter().filter(|prefix| prefix.contains(['*', '?'])) {
         findings
             .warnings
             .push(format!("{prefix:?} is no pattern, and omits only keys that start with these characters"));

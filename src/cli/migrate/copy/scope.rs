@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::CopyArguments;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
+use crate::cli::key_filter::KeyFilter;
 use crate::cli::migrate::keys::databases;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Scope {
-    pub(super) prefixes: BTreeSet<String>,
-    pub(super) excluded_prefixes: BTreeSet<String>,
+    #[serde(flatten)]
+    pub(super) filter: KeyFilter,
     /// Maps source databases to target databases. If empty, every database keeps its index.
     databases: BTreeMap<u16, u16>,
 }
@@ -28,20 +29,16 @@ impl Scope {
                 bail!("--db lists database {from} twice");
             }
         }
-        let set = |prefixes: &[String]| prefixes.iter().cloned().collect();
-        Ok(Scope { prefixes: set(&arguments.prefix), excluded_prefixes: set(&arguments.exclude_prefix), databases })
+        Ok(Scope { filter: KeyFilter::new(&arguments.prefix, &arguments.exclude_prefix), databases })
     }
 
     pub(super) fn has_key(&self, key: &[u8]) -> bool {
-        let matches = |prefix: &String| key.starts_with(prefix.as_bytes());
-        (self.prefixes.is_empty() || self.prefixes.iter().any(matches)) && !self.excluded_prefixes.iter().any(matches)
+        self.filter.has_key(key)
     }
 
     /// Does the scope include every key that `sources` have?
     pub(super) fn covers(&self, sources: &[Node]) -> bool {
-        self.prefixes.is_empty()
-            && self.excluded_prefixes.is_empty()
-            && used_databases(sources).iter().all(|db| self.target_db(*db).is_some())
+        self.filter.selects_all() && used_databases(sources).iter().all(|db| self.target_db(*db).is_some())
     }
 
     pub(super) fn target_db(&self, from: u16) -> Option<u16> {

@@ -1,0 +1,128 @@
+//! Reads, drops and creates the definitions of the target's search indexes.
+
+use crate::admin::Result;
+use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::survey::Node;
+use crate::cli::session::Session;
+use crate::search::catalog::{self, Catalog, Change, Words};
+
+/// An index that the target has before the restore.
+#[derive(PartialEq)]
+pub(super) struct ExistingIndex {
+    pub(super) name: Vec<u8>,
+    /// The arguments of an FT.CREATE for an index of about the same size. None if FT.INFO has failed.
+    arguments: Option<Words>,
+}
+
+impl ExistingIndex {
+    /// A catalog of this index alone. None if its definition is unknown.
+    pub(super) fn to_catalog(&self) -> Option<Catalog> {
+        let arguments: Vec<&[u8]> = self.arguments.as_ref()?.iter().map(Vec::as_slice).collect();
+        let mut catalog = Catalog::default();
+        catalog.apply(Change::Create, &arguments).ok()?;
+        Some(catalog)
+    }
+}
+
+/// The target's indexes. A user who may not list them sees none.
+pub(super) async fn existing(session: &Session<'_>, master: &Node) -> Result<Vec<ExistingIndex>> {
+    let Some(names) = unless_refused(session.client.call(&master.address, &["FT._LIST"]).await)? else {
+        return Ok(Vec::new());
+    };
+    let mut indexes = Vec::new();
+    for name in names.elements() {
+        let info = unless_refused(session.client.call(&master.address, &["FT.INFO", &name.text()]).await)?;
+        let arguments = info.and_then(|info| create_arguments(name, &info));
+        indexes.push(ExistingIndex { name: word(name), arguments });
+    }
+    Ok(indexes)
+}
+
+/// Drops the indexes that the restored files define, because their definitions may have changed since the backup.
+pub(super) async fn drop_all(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
+    if catalog.definitions().is_empty() {
+        return Ok(());
+    }
+    let mut connection = session.client.connect(&master.address).await?;
+    for definition in catalog.definitions() {
+        let name = &definition.schema.name;
+        match connection.call_bytes(&[b"FT.DROPINDEX", name]).await {
+            Err(error) if error.message.ends_with(&catalog::not_found(name).to_string()) => {}
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}
+
+/// Creates the indexes on one master, which propagates the definitions to the others.
+pub(super) async fn create_all(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
+    let commands = catalog.commands_since(&Catalog::default());
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let mut connection = session.client.connect(&master.address).await?;
+    for words in commands {
+        match connection.call_bytes(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
+            Err(error) if error.message.contains("Index already exists") => {}
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}
+
+fn unless_refused(reply: Result<Frame>) -> Result<Option<Frame>> {
+    match reply {
+        Err(error) if error.is_connection_failure() => Err(error),
+        reply => Ok(reply.ok()),
+    }
+}
+
+/// Converts a reply of FT.INFO to arguments of FT.CREATE.
+fn create_arguments(name: &Frame, info: &Frame) -> Option<Words> {
+    let definition = value_of(info, "index_definition")?;
+    let prefixes = value_of(definition, "prefixes")?.elements();
+    let mut words = vec![word(name), "ON".into(), word(value_of(definition, "key_type")?)];
+    words.extend(["PREFIX".into(), prefixes.len().to_string().into()]);
+    words.extend(prefixes.iter().map(word));
+    if let Some(filter) = value_of(definition, "filter") {
+        words.extend(["FILTER".into(), word(filter)]);
+    }
+    words.push("SCHEMA".into());
+    for field in value_of(info, "attributes")?.elements() {
+        let [_, identifier, _, alias, _, kind, options @ ..] = field.elements() else { return None };
+        words.extend([word(identifier), "AS".into(), word(alias), word(kind)]);
+        if kind.bytes() == b"VECTOR" {
+            words.extend(vector_arguments(field)?);
+        } else {
+            // The tags of a JSON document have an empty separator by default, which FT.CREATE does not accept.
+            let has_empty_separator = value_of(field, "SEPARATOR").is_some_and(|value| value.bytes().is_empty());
+            words.extend(options.iter().skip(if has_empty_separator { 2 } else { 0 }).map(word));
+        }
+    }
+    Some(words)
+}
+
+fn vector_arguments(field: &Frame) -> Option<Words> {
+    let mut parameters: Words = Vec::new();
+    for (name, keyword) in [("data_type", "TYPE"), ("dim", "DIM"), ("distance_metric", "DISTANCE_METRIC"), ("M", "M")] {
+        if let Some(value) = value_of(field, name) {
+            parameters.extend([keyword.into(), word(value)]);
+        }
+    }
+    let mut words = vec![word(value_of(field, "algorithm")?), parameters.len().to_string().into()];
+    words.extend(parameters);
+    Some(words)
+}
+
+/// Looks up a name in an array of alternating names and values.
+fn value_of<'a>(pairs: &'a Frame, wanted: &str) -> Option<&'a Frame> {
+    let (pairs, _) = pairs.elements().as_chunks();
+    pairs.iter().find(|[name, _]| name.bytes() == wanted.as_bytes()).map(|[_, value]| value)
+}
+
+fn word(frame: &Frame) -> Vec<u8> {
+    match frame {
+        Frame::Integer(number) => number.to_string().into(),
+        _ => frame.bytes().to_vec(),
+    }
+}

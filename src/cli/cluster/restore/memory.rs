@@ -1,0 +1,150 @@
+//! Compares the memory that a restore needs on one master with that master's limits.
+
+use indicatif::HumanBytes;
+
+use super::demand::Demand;
+use super::target::INPUT_LIMITS;
+use crate::admin::client::Fields;
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+
+/// Covers the error of a `Demand`, together with `1 / MARGIN_DIVISOR` of it, and a partly received request.
+const MARGIN_BYTES: u64 = 128 << 10;
+const MARGIN_DIVISOR: u64 = 200;
+/// What a server allocates after its start, and keeps through a flush.
+const RETAINED_BYTES: u64 = 128 << 10;
+/// The largest window fills a link of 1.6 Gbit/s with a round trip of 40 ms.
+const WINDOW_BYTES_MAX: u64 = 8 << 20;
+const WINDOW_BYTES_MIN: u64 = 128 << 10;
+
+/// What happens to the keys that the target has before the restore.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum ExistingKeys {
+    /// They are flushed, or they are those of an interrupted attempt of this restore.
+    Replaced,
+    Kept,
+}
+
+/// The values of `maxmemory` that a master needs.
+pub(super) struct Forecast<'a> {
+    master: &'a Node,
+    /// To evict nothing. Keys that will be overwritten count twice.
+    all_bytes: u64,
+    /// To complete the restore on an empty master that evicts whatever it can.
+    unevictable_bytes: u64,
+    keeps_keys: bool,
+}
+
+impl<'a> Forecast<'a> {
+    pub(super) fn new(master: &'a Node, demand: &Demand, existing: ExistingKeys) -> Forecast<'a> {
+        let info = &master.info;
+        let current_bytes = info.data_memory();
+        let flushed_bytes = info.number("used_memory_startup") + info.number("used_memory_scripts") + RETAINED_BYTES;
+        let empty_bytes = current_bytes.min(flushed_bytes);
+        let needed = |base_bytes: u64, added_bytes: u64| {
+            // The most recently restored values are not compressed yet, so they need extra memory.
+            let plain_bytes = if master.compresses_values() { added_bytes / 100 + (1 << 20) } else { 0 };
+            base_bytes + added_bytes + plain_bytes + added_bytes / MARGIN_DIVISOR + MARGIN_BYTES
+        };
+        let keeps_keys = existing == ExistingKeys::Kept && info.key_count() > 0;
+        let mut all_bytes = needed(empty_bytes, demand.all_bytes);
+        if keeps_keys {
+            all_bytes = all_bytes.max(needed(current_bytes, demand.key_bytes));
+        }
+        Forecast { master, all_bytes, unevictable_bytes: needed(empty_bytes, demand.unevictable_bytes), keeps_keys }
+    }
+
+    /// Fails if even eviction cannot make the restore fit.
+    pub(super) fn require_completion(&self) -> Result<()> {
+        if self.unevictable_bytes <= self.limit() {
+            return Ok(());
+        }
+        let mut remedy = self.remedy(self.unevictable_bytes);
+        if self.all_bytes > self.unevictable_bytes {
+            remedy += &format!("; all keys need {}", HumanBytes(self.all_bytes));
+        }
+        bail!(
+            "{} would need about {} for data that it cannot evict under {}, but {}; {remedy}",
+            self.master.address,
+            HumanBytes(self.unevictable_bytes),
+            self.master.info.text("maxmemory_policy"),
+            self.describe_limit()
+        )
+    }
+
+    pub(super) fn require_no_eviction(&self) -> Result<()> {
+        if self.all_bytes > self.maxmemory() || (self.all_bytes > self.limit() && !self.keeps_keys) {
+            bail!("{}; {}, or pass --allow-eviction", self.describe_excess(), self.remedy(self.all_bytes));
+        }
+        Ok(())
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        let consequence = if self.keeps_keys {
+            "unless enough keys are overwritten, it will evict keys, or stop the restore with OOM"
+        } else {
+            "it will evict keys"
+        };
+        (self.all_bytes > self.limit()).then(|| format!("warning: {}; {consequence}", self.describe_excess()))
+    }
+
+    /// How many bytes of requests may be unanswered. A master that delays writes buffers all of them, which must neither
+    /// close the connection, nor evict keys, nor take the memory that the remaining keys need.
+    pub(super) fn window_bytes(&self, config: &Fields) -> usize {
+        let needed_bytes = if self.all_bytes <= self.limit() { self.all_bytes } else { self.unevictable_bytes };
+        let spare_bytes = self.limit().saturating_sub(needed_bytes);
+        let bytes_of = |name: &str| match config.text(name).strip_suffix('%') {
+            Some(percent) => (self.maxmemory() / 100).saturating_mul(percent.parse().unwrap_or(0)),
+            None => config.number(name),
+        };
+        let smallest = INPUT_LIMITS.into_iter().map(bytes_of).filter(|bytes| *bytes > 0).fold(spare_bytes, u64::min);
+        // A buffer's capacity can be twice its content, and other clients share some of the limits.
+        (smallest / 4).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX) as usize
+    }
+
+    fn limit(&self) -> u64 {
+        self.maxmemory().min(self.process_capacity())
+    }
+
+    fn maxmemory(&self) -> u64 {
+        match self.master.info.number("maxmemory") {
+            0 => u64::MAX,
+            bytes => bytes,
+        }
+    }
+
+    /// The most data that the server accepts within its process's limit, below which it keeps a margin.
+    fn process_capacity(&self) -> u64 {
+        match self.master.info.number("process_memory_limit") {
+            0 => u64::MAX,
+            bytes => bytes.saturating_sub((bytes / 16).clamp(4 << 20, 512 << 20)),
+        }
+    }
+
+    fn describe_excess(&self) -> String {
+        format!(
+            "{} would need about {}, but {}",
+            self.master.address,
+            HumanBytes(self.all_bytes),
+            self.describe_limit()
+        )
+    }
+
+    fn describe_limit(&self) -> String {
+        if self.maxmemory() <= self.process_capacity() {
+            format!("its maxmemory is {}", HumanBytes(self.maxmemory()))
+        } else {
+            format!("its process's memory limit leaves {}", HumanBytes(self.process_capacity()))
+        }
+    }
+
+    fn remedy(&self, needed_bytes: u64) -> String {
+        // The advice must still hold when the server has allocated a little more.
+        let megabytes = (needed_bytes + RETAINED_BYTES).div_ceil(1 << 20);
+        if needed_bytes <= self.process_capacity() {
+            format!("raise maxmemory to {megabytes}mb")
+        } else {
+            format!("give it the memory for a maxmemory of {megabytes}mb")
+        }
+    }
+}

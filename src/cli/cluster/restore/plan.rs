@@ -1,0 +1,173 @@
+//! Checks for every known cause of a failed restore, before anything is written.
+
+use futures_util::future::{try_join, try_join_all};
+use indicatif::HumanBytes;
+
+use super::marker::{Holder, Marker};
+use super::memory::{ExistingKeys, Forecast};
+use super::source::Source;
+use super::target::{REQUEST_LIMITS, Target};
+use super::{Arguments, MARKER, is_out_of_memory};
+use crate::admin::client::Fields;
+use crate::admin::survey::Node;
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::output::counted;
+use crate::cli::session::Session;
+use crate::resp::client::write_request;
+
+/// An allowance for the parts of a RESTORE request other than its key and payload, and for pipelined requests in the
+/// query buffer.
+const REQUEST_OVERHEAD_BYTES: u64 = 256 << 10;
+
+pub(super) struct Plan {
+    /// The description for the operator.
+    pub(super) steps: Vec<String>,
+    /// The window of each master's `Writer`, in the order of `Survey::owners`.
+    pub(super) window_bytes: Vec<usize>,
+}
+
+pub(super) async fn check(
+    session: &Session<'_>,
+    target: &Target,
+    source: &Source,
+    arguments: &Arguments,
+) -> Result<Plan> {
+    if let Some(path) = source.overlapping.as_ref()
+        && !arguments.merge
+    {
+        bail!(
+            "{} shares slots with an earlier file; with --merge, later files overwrite keys of the same name",
+            path.display()
+        );
+    }
+    let marker = Marker::new(&session.client, target, source)?;
+    let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
+    let (holder, _) = try_join(marker.holder(), probes).await?;
+    let mut steps = Vec::from_iter(check_existing_keys(target, holder, arguments)?);
+    steps.extend(describe_source(target, source, arguments));
+    if holder == Holder::AnotherRestore && !source.filter.selects_all() {
+        steps.push(format!("warning: another restore is running or was interrupted; its marker {MARKER} stays"));
+    }
+
+    let existing = if arguments.merge { ExistingKeys::Kept } else { ExistingKeys::Replaced };
+    let mut window_bytes = Vec::new();
+    let mut shortages = Vec::new();
+    for ((master, config), demand) in target.survey.owners().zip(&target.configs).zip(&source.demands) {
+        check_request_size(master, config, source)?;
+        let forecast = Forecast::new(master, demand, existing);
+        // Keys that occur in several files were counted several times, so they may fit after all.
+        let mut verdict = if source.overlapping.is_some() { Ok(()) } else { forecast.require_completion() };
+        if verdict.is_ok() && !arguments.allow_eviction {
+            verdict = forecast.require_no_eviction();
+        }
+        match verdict {
+            Ok(()) => steps.extend(forecast.warning()),
+            Err(error) => shortages.push(error.message),
+        }
+        window_bytes.push(forecast.window_bytes(config));
+    }
+    if !shortages.is_empty() {
+        bail!("{}", shortages.join("\n"));
+    }
+    Ok(Plan { steps, window_bytes })
+}
+
+/// Returns the step that deals with the target's keys, if it needs one.
+fn check_existing_keys(target: &Target, holder: Holder, arguments: &Arguments) -> Result<Option<String>> {
+    let count: u64 = target.survey.owners().map(|node| node.info.key_count()).sum();
+    let keys = counted(count, "key");
+    let noun = target.noun();
+    if arguments.flush {
+        Ok(Some(format!("DELETE all keys of the {noun} ({keys})")))
+    } else if count == 0 {
+        Ok(None)
+    } else if arguments.merge {
+        Ok(Some(format!("keep the {noun}'s {keys}, but overwrite those with the same name")))
+    } else if holder == Holder::ThisRestore {
+        Ok(Some("repeat an interrupted restore, overwriting keys with the same name".to_owned()))
+    } else if arguments.prefix.is_empty() {
+        bail!("the {noun} has {keys}; pass --flush to delete them first, or --merge to keep them")
+    } else {
+        bail!("the {noun} has {keys}; pass --merge to keep them, and to overwrite those with the same name")
+    }
+}
+
+fn describe_source(target: &Target, source: &Source, arguments: &Arguments) -> Vec<String> {
+    let keys = counted(source.keys, "key");
+    let files = counted(source.files.len(), "verified file");
+    let mut steps =
+        vec![format!("restore {keys} from {files} ({}) into {}", HumanBytes(source.bytes), target.describe())];
+    if !source.filter.selects_all() {
+        let others = counted(source.unselected_keys, "other key");
+        steps.push(format!("select keys by the prefixes {:?}; skip {others}, functions and indexes", arguments.prefix));
+    }
+    if source.expired_keys > 0 {
+        steps.push(format!("skip {}", counted(source.expired_keys, "expired key")));
+    }
+    if !source.libraries.is_empty() {
+        steps.push(format!(
+            "load the function libraries ({}), replacing those with the same name",
+            source.libraries.len()
+        ));
+    }
+    if !source.catalog.definitions().is_empty() {
+        steps.push(format!(
+            "create the search indexes ({}), {} those with the same name",
+            source.catalog.definitions().len(),
+            if arguments.flush { "replacing" } else { "keeping" }
+        ));
+    }
+    if source.has_library_conflict {
+        steps.push("warning: the files have different versions of a library; the last file's is used".to_owned());
+    }
+    for name in &source.unmeasured_indexes {
+        steps.push(format!(
+            "warning: the check of memory omits the index \"{}\", whose definition cannot be read",
+            name.escape_ascii()
+        ));
+    }
+    steps
+}
+
+fn check_request_size(master: &Node, config: &Fields, source: &Source) -> Result<()> {
+    let needed = source.largest.0 + REQUEST_OVERHEAD_BYTES;
+    let is_exceeded = |name: &&str| config.0.contains_key(*name) && config.number(name) < needed;
+    let Some(name) = REQUEST_LIMITS.into_iter().find(is_exceeded) else { return Ok(()) };
+    let key = source.largest.1.escape_ascii();
+    let address = &master.address;
+    let needed_mb = needed.div_ceil(1 << 20);
+    let tool = if master.is_standalone() { "cli redis://" } else { "cluster call " };
+    bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first")
+}
+
+/// Tests whether the master accepts the commands of the restore.
+async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+    // Nothing is written: the key does not exist, and the payload is invalid.
+    let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
+    let key = key.as_bytes();
+    let commands: [&[&[u8]]; 5] =
+        [&[b"RESTORE", key, b"0", b""], &[b"SET", key, b"", b"XX"], &[b"DEL", key], &[b"WAIT", b"0", b"1"], &[b"PING"]];
+    let mut requests = Vec::new();
+    for command in &commands {
+        write_request(&mut requests, command);
+    }
+    write_request(&mut requests, &[b"SELECT", source.highest_db.to_string().as_bytes()]);
+
+    let mut connection = session.client.connect(&master.address).await?;
+    connection.send(&requests).await?;
+    for _ in &commands {
+        if let Err(error) = connection.reply().await
+            && !is_out_of_memory(&error)
+            && !error.message.contains("DUMP payload")
+        {
+            return Err(error);
+        }
+    }
+    match connection.reply().await {
+        Err(error) if error.kind == ErrorKind::Reply => {
+            let directive = if master.is_standalone() { "databases" } else { "cluster-databases on every node" };
+            bail!("the files use database {}; raise {directive}", source.highest_db)
+        }
+        result => result.map(drop),
+    }
+}

@@ -1,0 +1,299 @@
+//! A restore that passes its checks of memory finishes.
+
+use std::fs;
+
+use redis::InfoDict;
+use regex::Regex;
+
+use super::harness::{Lab, RUSSET, expect};
+use crate::environment;
+
+const SOURCE: u16 = 0;
+const TARGET: u16 = 1;
+const DATASET_BYTES: u64 = 1536 << 10;
+const RESTORE: &str = "cluster restore @1 backup --flush --allow-eviction --yes";
+
+const EVICTING_POLICIES: [&str; 11] = [
+    "allkeys-lru",
+    "volatile-lru",
+    "allkeys-lfu",
+    "volatile-lfu",
+    "allkeys-lrm",
+    "volatile-lrm",
+    "allkeys-random",
+    "volatile-random",
+    "allkeys-adaptive",
+    "volatile-ttl",
+    "allkeys-s3fifo",
+];
+
+/// Each type and encoding, as Lua statements that write the key `k` with the number `n`. `text(length)` is random.
+const SHAPES: [(&str, &str); 29] = [
+    ("integer", "call('SET', k, n)"),
+    ("short string", "call('SET', k, text(30))"),
+    ("string", "call('SET', k, text(10000))"),
+    ("large string", "call('SET', k, text(300000))"),
+    ("hyperloglog", "for i = 1, 50 do call('PFADD', k, text(8)) end"),
+    ("packed list", "call('RPUSH', k, text(40), n, text(40))"),
+    ("quicklist", "for i = 1, 300 do call('RPUSH', k, text(100)) end"),
+    ("intset", "for i = 1, 20 do call('SADD', k, i * 2^33) end"),
+    ("packed set", "call('SADD', k, text(40), text(40))"),
+    ("set table", "for i = 1, 200 do call('SADD', k, text(70)) end"),
+    ("packed sorted set", "call('ZADD', k, 1.5, text(40), n, text(40))"),
+    ("sorted set tree", "for i = 1, 200 do call('ZADD', k, i, text(70)) end"),
+    ("packed hash", "call('HSET', k, 'title', text(20), 'tag', n % 50, 'price', n, 'vector', text(32))"),
+    ("hash table", "call('HSET', k, 'title', text(80) .. ' ' .. text(8), 'tag', text(8), 'price', n)"),
+    ("large hash", "for i = 1, 600 do call('HSET', k, text(8), text(40)) end"),
+    ("expiring fields", "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(20), 'price', n)"),
+    ("expiring table", "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(99), 'price', n)"),
+    ("stream", "for i = 1, 5 do call('XADD', k, '*', 'f', text(40)) end call('XGROUP', 'CREATE', k, 'g', 0)"),
+    ("array", "call('ARSET', k, n, text(40), 7) call('ARSET', k, 900000, 1)"),
+    ("vector set", "for i = 1, 20 do call('VADD', k, 'FP32', text(128), i) end"),
+    ("packed JSON", "call('JSON.SET', k, '$', cjson.encode({title = text(20), tag = text(8), price = n}))"),
+    ("JSON tree", "local t = {} for i = 1, 300 do t[text(8)] = text(40) end call('JSON.SET', k, '$', cjson.encode(t))"),
+    ("Bloom filter", "call('BF.ADD', k, n)"),
+    ("cuckoo filter", "call('CF.ADD', k, n)"),
+    ("count-min sketch", "call('CMS.INITBYDIM', k, 2000, 5) call('CMS.INCRBY', k, n, 1)"),
+    ("top-k", "call('TOPK.RESERVE', k, 10) call('TOPK.ADD', k, n)"),
+    ("t-digest", "call('TDIGEST.CREATE', k) call('TDIGEST.ADD', k, 1, 2, n)"),
+    ("time series", "call('TS.ADD', k, 1, n, 'LABELS', 'id', n, 'zone', n % 3)"),
+    ("suggestions", "for i = 1, 10 do call('FT.SUGADD', k, text(20), 1) end"),
+];
+
+const INDEXES: [&str; 2] = [
+    "FT.CREATE hashes SCHEMA title TEXT SORTABLE tag TAG price NUMERIC \
+     vector VECTOR HNSW 8 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2 EF_CONSTRUCTION 10",
+    "FT.CREATE documents ON JSON PREFIX 1 key: SCHEMA $.title AS title TEXT $.tag AS tag TAG $.price AS price NUMERIC",
+];
+
+const FILL_SCRIPT: &str = "
+    local call = redis.call
+    local function text(length)
+        return string.rep(string.format('%08x', math.random(2^30)), length / 8 + 1):sub(1, length)
+    end
+    for n = tonumber(ARGV[1]), tonumber(ARGV[2]) - 1 do
+        local k = 'key:' .. n
+        STATEMENTS
+    end";
+
+#[derive(Clone, Copy, Debug)]
+struct Variant {
+    has_ttls: bool,
+    has_blessings: bool,
+    has_indexes: bool,
+}
+
+/// Separate processes, because templates are shared within a process.
+fn source_and_target(target_options: &str) -> Lab {
+    let mut lab = Lab::new();
+    lab.start(SOURCE, RUSSET, "--cluster-enabled no");
+    lab.start(TARGET, RUSSET, &format!("--cluster-enabled no {target_options}"));
+    lab.ok("ping @0 --wait 60");
+    lab.ok("ping @1 --wait 60");
+    lab
+}
+
+fn data_bytes(lab: &Lab, node: u16) -> u64 {
+    let info: InfoDict = lab.call(node, "INFO memory");
+    let number = |name| info.get::<u64>(name).expect(name);
+    number("used_memory") - number("mem_not_counted_for_evict")
+}
+
+/// Adds about `bytes` of data to the source, and backs it up. Returns the number of keys.
+fn fill_and_back_up(lab: &Lab, statements: &str, bytes: u64) -> u64 {
+    let script = FILL_SCRIPT.replace("STATEMENTS", statements);
+    let goal = data_bytes(lab, SOURCE) + bytes;
+    let mut connection = lab.connect(SOURCE);
+    let mut count = 0;
+    while data_bytes(lab, SOURCE) < goal {
+        let end = count + count / 3 + 1;
+        redis::cmd("EVAL").arg(&script).arg(0).arg(count).arg(end).exec(&mut connection).expect(statements);
+        count = end;
+    }
+    let _ = fs::remove_dir_all(lab.dir.join("backup"));
+    lab.ok("cluster backup @0 backup");
+    count
+}
+
+/// The smallest `maxmemory` that a restore accepts on every master. Leaves the masters with too little.
+fn smallest_limit(lab: &Lab, masters: &[u16], restore: &str) -> u64 {
+    for &node in masters {
+        lab.call::<()>(node, "CONFIG SET maxmemory 1");
+    }
+    let refusal = expect(&mut lab.tool(&format!("{restore} --dry-run --json")), 1, "raise maxmemory to");
+    let pattern = Regex::new("need about ([0-9.]+) ([KM])iB").expect("a pattern");
+    let bytes = |found: regex::Captures| {
+        let unit = if &found[2] == "K" { 1 << 10 } else { 1 << 20 };
+        (found[1].parse::<f64>().expect("a number") * f64::from(unit)) as u64
+    };
+    // The figures are rounded.
+    pattern.captures_iter(&refusal).map(bytes).max().expect("a figure") + (16 << 10)
+}
+
+/// Returns whether the restore has completed. Otherwise it must have been refused, and must have deleted nothing.
+fn completes_or_is_refused(lab: &Lab, keys: u64, maxmemory: u64, case: &str) -> bool {
+    for line in ["FLUSHALL SYNC", "CONFIG SET maxmemory 0", "SET old 1", "BLESS SET old NO-EVICT"] {
+        lab.call::<()>(TARGET, line);
+    }
+    lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory {maxmemory}"));
+    let output = lab.tool(&format!("{RESTORE} --json")).output().expect("the tool runs");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    if !output.status.success() {
+        assert!(lab.call::<bool>(TARGET, "EXISTS old"), "{case}, maxmemory {maxmemory}: {report}");
+        lab.fails(&format!("{RESTORE} --dry-run"), "raise maxmemory to");
+        return false;
+    }
+    let count = |name: &str| report[name].as_u64().expect(name);
+    assert_eq!(count("present_keys") + count("evicted_keys"), keys, "{case}: {report}");
+    true
+}
+
+fn check_dataset(name: &str, statements: &str, variant: Variant, policies: &[&str]) {
+    let lab = source_and_target("");
+    let empty_bytes = data_bytes(&lab, SOURCE);
+    let mut statements = statements.to_owned();
+    if variant.has_ttls {
+        statements += " if n % 4 > 0 then call('EXPIRE', k, 99999) end";
+    }
+    if variant.has_blessings {
+        statements += " if n % 3 > 0 then call('BLESS', 'SET', k, 'NO-EVICT') end";
+    }
+    if variant.has_indexes {
+        for line in INDEXES {
+            lab.call::<()>(SOURCE, line);
+        }
+    }
+    let keys = fill_and_back_up(&lab, &statements, DATASET_BYTES);
+    let dataset_bytes = data_bytes(&lab, SOURCE) - empty_bytes;
+    for policy in policies {
+        let case = format!("{name}, {variant:?}, {policy}");
+        lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory-policy {policy}"));
+        let completes = |maxmemory| completes_or_is_refused(&lab, keys, maxmemory, &case);
+        let [at_half, at_same, at_more] = [1, 2, 3].map(|halves| completes(empty_bytes + dataset_bytes * halves / 2));
+        assert!(at_more, "{case}: refused with 1.5 times the memory");
+        assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys, "{case}");
+        if policy.starts_with("allkeys") && !variant.has_blessings {
+            assert!(at_half && at_same, "{case}: refused although every key can be evicted");
+        }
+        assert!(
+            completes(smallest_limit(&lab, &[TARGET], RESTORE)),
+            "{case}: refused with the memory that it asked for"
+        );
+    }
+}
+
+/// By default, each shape runs in two opposite variants, and the variants and policies rotate.
+#[test]
+fn every_type_under_every_policy_is_restored_or_refused() {
+    let is_exhaustive = environment::text("RUSSET_TEST_ALL_RESTORES").is_some();
+    let all_policies = [&["noeviction"][..], &EVICTING_POLICIES].concat();
+    for (index, (name, statements)) in SHAPES.into_iter().enumerate() {
+        for bits in 0..8 {
+            let variant = Variant { has_ttls: bits & 1 != 0, has_blessings: bits & 2 != 0, has_indexes: bits & 4 != 0 };
+            if is_exhaustive {
+                check_dataset(name, statements, variant, &all_policies);
+            } else if bits == index % 8 {
+                check_dataset(name, statements, variant, &[EVICTING_POLICIES[index % EVICTING_POLICIES.len()]]);
+            } else if bits == 7 - index % 8 {
+                check_dataset(name, statements, variant, &["noeviction"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_full_noeviction_server_keeps_its_keys_and_names_the_maxmemory() {
+    let lab = source_and_target("");
+    let keys = fill_and_back_up(&lab, "call('SET', k, text(1000))", 8 << 20);
+    lab.ok(RESTORE);
+    lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory {}", data_bytes(&lab, TARGET) - 10_000));
+    let refusal = expect(&mut lab.tool(&format!("{RESTORE} --json")), 1, "Nothing was written");
+    assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys);
+
+    let advice = Regex::new("[0-9]+mb").expect("a pattern").find(&refusal).expect("a maxmemory").as_str();
+    lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory {advice}"));
+    assert_eq!(lab.json(RESTORE)["present_keys"], keys);
+    // A merge may overwrite the existing keys, so they cause only a warning.
+    expect(&mut lab.tool("cluster restore @1 backup --merge --allow-eviction --yes"), 0, "warning: ");
+}
+
+#[test]
+fn imported_hashes_are_restored_with_their_templates() {
+    let lab = source_and_target("");
+    let mut connection = lab.connect(SOURCE);
+    for table in 0..1000 {
+        let fields: Vec<String> = (0..10).map(|column| format!("table_{table}_long_column_name_{column}")).collect();
+        let mut pipeline = redis::pipe();
+        pipeline.cmd("HIMPORT").arg(&["PREPARE", "fields"]).arg(fields);
+        for row in 0..50 {
+            pipeline.cmd("HIMPORT").arg("SET").arg(format!("{table}:{row}")).arg("fields").arg(&[row; 10]);
+        }
+        pipeline.exec(&mut connection).expect("an import");
+    }
+    lab.ok("cluster backup @0 backup");
+    lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory {}", data_bytes(&lab, SOURCE) * 3 / 2));
+    lab.ok("cluster restore @1 backup --yes");
+    assert_eq!(lab.call::<String>(TARGET, "DEBUG DIGEST"), lab.call::<String>(SOURCE, "DEBUG DIGEST"));
+    assert!(completes_or_is_refused(&lab, 50_000, smallest_limit(&lab, &[TARGET], RESTORE), "templates"));
+}
+
+#[test]
+fn evictions_are_predicted_and_reported() {
+    let lab = source_and_target("--maxmemory 8mb --maxmemory-policy allkeys-lru");
+    lab.call::<()>(SOURCE, "DEBUG POPULATE 20000 key 1000");
+    lab.ok("cluster backup @0 backup");
+    lab.fails("cluster restore @1 backup --yes", "or pass --allow-eviction");
+    let text = expect(&mut lab.tool(RESTORE), 0, "it will evict keys");
+    assert!(text.contains("Restored 20000 keys") && text.contains("The server evicted 1"), "{text}");
+    let report = lab.json(RESTORE);
+    let present = report["present_keys"].as_u64().expect("a count");
+    assert_eq!(report["evicted_keys"], 20_000 - present);
+    // Another connection can cause a few more evictions.
+    assert!(present - lab.call::<u64>(TARGET, "DBSIZE") < 200);
+}
+
+#[test]
+fn the_targets_own_settings_and_indexes_count() {
+    let changes = [
+        INDEXES[0],
+        "CONFIG SET hash-max-listpack-entries 0",
+        "CONFIG SET maxmemory-policy allkeys-lru maxmemory-exempt-databases 0",
+    ];
+    for change in changes {
+        let lab = source_and_target("");
+        let keys = fill_and_back_up(&lab, "call('HSET', k, 'title', text(20), 'vector', text(32))", DATASET_BYTES);
+        lab.call::<()>(TARGET, INDEXES[1]);
+        lab.call::<()>(TARGET, change);
+        let plan = lab.ok(&format!("{RESTORE} --dry-run"));
+        assert!(!plan.contains("warning"), "{plan}");
+        assert!(completes_or_is_refused(&lab, keys, smallest_limit(&lab, &[TARGET], RESTORE), change));
+    }
+}
+
+#[test]
+fn an_evictable_key_that_exceeds_maxmemory_is_refused() {
+    let lab = source_and_target("--maxmemory-policy allkeys-lru");
+    let keys = fill_and_back_up(&lab, "call('SET', k, text(6000000))", 10 << 20);
+    assert!(!completes_or_is_refused(&lab, keys, 5 << 20, "a large key"));
+    assert!(completes_or_is_refused(&lab, keys, smallest_limit(&lab, &[TARGET], RESTORE), "a large key"));
+}
+
+#[test]
+fn the_limit_of_the_process_counts_without_maxmemory() {
+    let lab = source_and_target("--process-memory-limit 32mb");
+    fill_and_back_up(&lab, "call('SET', k, text(10000))", 40 << 20);
+    lab.fails(&format!("{RESTORE} --dry-run"), "its process's memory limit");
+}
+
+#[test]
+fn the_tables_of_a_cluster_count() {
+    let source = source_and_target("");
+    let keys = fill_and_back_up(&source, "redis.call('SELECT', n % 2) call('SET', k, n, 'EX', 99999)", DATASET_BYTES);
+    let lab = Lab::cluster(3, 1, "--cluster-databases 2");
+    lab.fill(1000, "old");
+    let restore = format!("cluster restore @0 {}/backup --flush --allow-eviction --yes", source.dir.display());
+    let limit = smallest_limit(&lab, &[0, 1, 2], &restore);
+    lab.ok(&format!("cluster call @0 --yes CONFIG SET maxmemory {limit}"));
+    assert_eq!(lab.json(&restore)["present_keys"], keys);
+    assert!(limit < data_bytes(&lab, 0) * 3 / 2);
+}
