@@ -70,7 +70,7 @@ pub(super) struct RecordedFall {
 
 /// The number of keys in each slot. As text, the numbers are separated by spaces.
 #[derive(Clone)]
-pub(super) struct SlotCounts(Vec<u64>);
+pub(super) struct SlotCounts(Vec<u32>);
 
 impl Backup {
     /// Reads and validates the manifest in `dir`.
@@ -162,16 +162,17 @@ impl Entry {
 
 impl SlotCounts {
     fn parse(text: &str) -> Option<SlotCounts> {
-        let counts: Vec<u64> = text.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
+        let counts: Vec<u32> = text.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
         (counts.len() == SLOTS).then_some(SlotCounts(counts))
     }
 
     pub(super) fn increment(&mut self, slot: Slot) {
-        self.0[slot.index()] += 1;
+        let count = &mut self.0[slot.index()];
+        *count = count.saturating_add(1);
     }
 
     pub(super) fn sum(&self, slots: &SlotSet) -> u64 {
-        slots.iter().map(|slot| self.0[slot.index()]).fold(0, u64::saturating_add)
+        slots.iter().map(|slot| u64::from(self.0[slot.index()])).sum()
     }
 }
 
@@ -183,7 +184,7 @@ impl Default for SlotCounts {
 
 impl fmt::Display for SlotCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<String> = self.0.iter().map(u64::to_string).collect();
+        let words: Vec<String> = self.0.iter().map(u32::to_string).collect();
         f.write_str(&words.join(" "))
     }
 }

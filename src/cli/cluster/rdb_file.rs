@@ -33,21 +33,21 @@ pub(in crate::cli) struct RdbFile {
 impl RdbFile {
     /// Opens an RDB file. Reading advances `bar` by the number of bytes read.
     pub(in crate::cli) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
-        RdbFile::open_with_encodings(path, slots, bar, &Config::default())
+        let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
+        RdbFile::open_with_limits(path, slots, bar, BuildLimits::new(&Config::default(), seed))
     }
 
-    /// Like `open`, but values get the encodings that a server with this configuration would give them.
-    pub(super) fn open_with_encodings(
+    /// Like `open`, but values get the encodings that `limits` selects.
+    pub(super) fn open_with_limits(
         path: &Path,
         slots: &SlotSet,
         bar: &ProgressBar,
-        config: &Config,
+        limits: BuildLimits,
     ) -> Result<RdbFile> {
         let file = File::open(path).at(path)?;
         let size = file.metadata().at(path)?.len();
-        let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
-        let mut options = convert::load_options(seed, usize::from(u16::MAX), UnixMillis(0));
-        options.limits = BuildLimits::new(config, seed);
+        let mut options = convert::load_options(HashSeed::new(limits.salt()), usize::from(u16::MAX), UnixMillis(0));
+        options.limits = limits;
         let loader = RdbLoader::new(Reader::of_stream(Box::new(bar.wrap_read(file)), Some(size)), options);
         Ok(RdbFile {
             path: path.to_owned(),

@@ -17,5 +17,6 @@ mod pinned;
 mod pod;
 mod restore_memory;
 mod restore_prefix;
+mod restore_window;
 mod scale;
 mod settings;

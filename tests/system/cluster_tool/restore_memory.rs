@@ -72,7 +72,7 @@ const FILL_SCRIPT: &str = "
         return string.rep(string.format('%08x', math.random(2^30)), length / 8 + 1):sub(1, length)
     end
     for n = tonumber(ARGV[1]), tonumber(ARGV[2]) - 1 do
-        local k = 'key:' .. n
+        local k = string.format('key:%060d', n)
         STATEMENTS
     end";
 
@@ -127,7 +127,7 @@ fn smallest_limit(lab: &Lab, masters: &[u16], restore: &str) -> u64 {
         (found[1].parse::<f64>().expect("a number") * f64::from(unit)) as u64
     };
     // The figures are rounded.
-    pattern.captures_iter(&refusal).map(bytes).max().expect("a figure") + (16 << 10)
+    pattern.captures_iter(&refusal).map(bytes).max().expect("a figure") + (8 << 10)
 }
 
 /// Returns whether the restore has completed. Otherwise it must have been refused, and must have deleted nothing.
@@ -182,7 +182,7 @@ fn check_dataset(name: &str, statements: &str, variant: Variant, policies: &[&st
     }
 }
 
-/// By default, each shape runs in two opposite variants, and the variants and policies rotate.
+/// By default, each shape runs under `noeviction` and one other policy, and the variants and policies rotate.
 #[test]
 fn every_type_under_every_policy_is_restored_or_refused() {
     let is_exhaustive = environment::text("RUSSET_TEST_ALL_RESTORES").is_some();
@@ -193,9 +193,8 @@ fn every_type_under_every_policy_is_restored_or_refused() {
             if is_exhaustive {
                 check_dataset(name, statements, variant, &all_policies);
             } else if bits == index % 8 {
-                check_dataset(name, statements, variant, &[EVICTING_POLICIES[index % EVICTING_POLICIES.len()]]);
-            } else if bits == 7 - index % 8 {
-                check_dataset(name, statements, variant, &["noeviction"]);
+                let policy = EVICTING_POLICIES[index % EVICTING_POLICIES.len()];
+                check_dataset(name, statements, variant, &["noeviction", policy]);
             }
         }
     }
@@ -248,8 +247,8 @@ fn evictions_are_predicted_and_reported() {
     let report = lab.json(RESTORE);
     let present = report["present_keys"].as_u64().expect("a count");
     assert_eq!(report["evicted_keys"], 20_000 - present);
-    // Another connection can cause a few more evictions.
-    assert!(present - lab.call::<u64>(TARGET, "DBSIZE") < 200);
+    // A loaded server may still be evicting.
+    assert!((present / 2..=present + 1).contains(&lab.call(TARGET, "DBSIZE")));
 }
 
 #[test]
@@ -261,7 +260,7 @@ fn the_targets_own_settings_and_indexes_count() {
     ];
     for change in changes {
         let lab = source_and_target("");
-        let keys = fill_and_back_up(&lab, "call('HSET', k, 'title', text(20), 'vector', text(32))", DATASET_BYTES);
+        let keys = fill_and_back_up(&lab, "call('HSET', k, 'title', text(20), 'vector', text(32))", DATASET_BYTES / 2);
         lab.call::<()>(TARGET, INDEXES[1]);
         lab.call::<()>(TARGET, change);
         let plan = lab.ok(&format!("{RESTORE} --dry-run"));

@@ -17,7 +17,6 @@ use super::target::{Layout, Policy};
 use crate::base::crc::crc64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::slots::SlotSet;
-use crate::reactor::start::random_seed;
 use crate::search::Budget;
 use crate::search::catalog::Catalog;
 use crate::search::index::Index;
@@ -29,11 +28,11 @@ const TABLE_BYTES_PER_KEY: u64 = 14;
 const HISTORY_BYTES_PER_KEY: u64 = 6;
 /// In a cluster, each database with keys has an array of all slots, and each slot with keys has its own segment.
 const BYTES_PER_DATABASE: u64 = 24 * SLOTS as u64;
-const BYTES_PER_SLOT: u64 = 128;
+const BYTES_PER_SLOT: u64 = 112;
 /// A segment's record in the index of expiry times.
-const BYTES_PER_EXPIRING_SLOT: u64 = 32;
+const BYTES_PER_EXPIRING_SLOT: u64 = 16;
 /// A key's record in the index of field expiries.
-const FIELD_EXPIRY_BYTES: u64 = 32;
+const FIELD_EXPIRY_BYTES: u64 = 16;
 /// A template without its names.
 const TEMPLATE_BYTES: usize = 112;
 /// In the index of time series: a distinct label without its text, and each use of a label.
@@ -119,12 +118,12 @@ impl IndexDefinition {
 }
 
 impl Meter {
-    pub(super) fn new(layout: &Layout, policy: &Policy, indexes: &[IndexDefinition]) -> Meter {
+    pub(super) fn new(layout: &Layout, policy: &Policy, indexes: &[IndexDefinition], seed: u64) -> Meter {
         let sample_count = (layout.policies.len() * indexes.len()).max(1) as u64;
         let sample_bytes = (SAMPLES_BYTES_MAX / sample_count).max(SAMPLE_BYTES_MIN);
         let usage = || Usage {
             is_cluster: layout.is_cluster,
-            indexes: indexes.iter().map(|definition| IndexSample::new(definition, sample_bytes)).collect(),
+            indexes: indexes.iter().map(|definition| IndexSample::new(definition, sample_bytes, seed)).collect(),
             ..Usage::default()
         };
         Meter { policy: policy.clone(), all: usage(), unevictable: (policy.name != "noeviction").then(usage) }
@@ -241,8 +240,7 @@ impl Usage {
 }
 
 impl IndexSample {
-    fn new(definition: &IndexDefinition, bytes_max: u64) -> IndexSample {
-        let seed = u128::from_le_bytes(random_seed()) as u64;
+    fn new(definition: &IndexDefinition, bytes_max: u64, seed: u64) -> IndexSample {
         let (mut index, bytes) = alloc::measure(|| Index::new(definition.schema.clone(), seed));
         index.set_extension(definition.extension.clone());
         let size = SampleSize { documents: 0, bytes: bytes.unsigned_abs() };

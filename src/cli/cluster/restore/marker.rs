@@ -60,16 +60,13 @@ impl<'a> Marker<'a> {
         self.call(&command).await.map(drop)
     }
 
-    /// Removes this restore's marker. Returns whether any marker still existed.
-    pub(super) async fn remove(&self) -> Result<bool> {
-        if !self.restores_all_keys {
-            match self.holder().await? {
-                Holder::Nobody => return Ok(false),
-                Holder::AnotherRestore => return Ok(true),
-                Holder::ThisRestore => {}
-            }
+    /// Removes this restore's marker. Returns who has held the marker until now.
+    pub(super) async fn remove(&self) -> Result<Holder> {
+        if !self.restores_all_keys && self.holder().await? == Holder::AnotherRestore {
+            return Ok(Holder::AnotherRestore);
         }
-        Ok(self.call(&["DEL", MARKER]).await?.count() > 0)
+        let has_existed = self.call(&["DEL", MARKER]).await?.count() > 0;
+        Ok(if has_existed { Holder::ThisRestore } else { Holder::Nobody })
     }
 
     async fn call(&self, words: &[&str]) -> Result<Frame> {

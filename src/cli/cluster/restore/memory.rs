@@ -12,7 +12,10 @@ use crate::admin::{Result, bail};
 const MARGIN_BYTES: u64 = 128 << 10;
 const MARGIN_DIVISOR: u64 = 200;
 /// What a server allocates after its start, and keeps through a flush.
-const RETAINED_BYTES: u64 = 128 << 10;
+const RETAINED_BYTES: u64 = 256 << 10;
+/// The state of a cluster, which `used_memory_startup` omits.
+const CLUSTER_BYTES: u64 = 192 << 10;
+const BYTES_PER_NODE: u64 = 4 << 10;
 /// The largest window fills a link of 1.6 Gbit/s with a round trip of 40 ms.
 const WINDOW_BYTES_MAX: u64 = 8 << 20;
 const WINDOW_BYTES_MIN: u64 = 128 << 10;
@@ -38,18 +41,19 @@ pub(super) struct Forecast<'a> {
 impl<'a> Forecast<'a> {
     pub(super) fn new(master: &'a Node, demand: &Demand, existing: ExistingKeys) -> Forecast<'a> {
         let info = &master.info;
-        let current_bytes = info.data_memory();
-        let flushed_bytes = info.number("used_memory_startup") + info.number("used_memory_scripts") + RETAINED_BYTES;
-        let empty_bytes = current_bytes.min(flushed_bytes);
+        let mut empty_bytes = info.number("used_memory_startup") + info.number("used_memory_scripts") + RETAINED_BYTES;
+        if !master.is_standalone() {
+            empty_bytes += CLUSTER_BYTES + BYTES_PER_NODE * master.view.len() as u64;
+        }
         let needed = |base_bytes: u64, added_bytes: u64| {
-            // The most recently restored values are not compressed yet, so they need extra memory.
-            let plain_bytes = if master.compresses_values() { added_bytes / 100 + (1 << 20) } else { 0 };
+            // The most recently restored values are not compressed yet, and the master trains other dictionaries.
+            let plain_bytes = if master.compresses_values() { added_bytes / 25 + (1 << 20) } else { 0 };
             base_bytes + added_bytes + plain_bytes + added_bytes / MARGIN_DIVISOR + MARGIN_BYTES
         };
         let keeps_keys = existing == ExistingKeys::Kept && info.key_count() > 0;
         let mut all_bytes = needed(empty_bytes, demand.all_bytes);
         if keeps_keys {
-            all_bytes = all_bytes.max(needed(current_bytes, demand.key_bytes));
+            all_bytes = all_bytes.max(needed(info.data_memory(), demand.key_bytes));
         }
         Forecast { master, all_bytes, unevictable_bytes: needed(empty_bytes, demand.unevictable_bytes), keeps_keys }
     }
@@ -139,8 +143,7 @@ impl<'a> Forecast<'a> {
     }
 
     fn remedy(&self, needed_bytes: u64) -> String {
-        // The advice must still hold when the server has allocated a little more.
-        let megabytes = (needed_bytes + RETAINED_BYTES).div_ceil(1 << 20);
+        let megabytes = needed_bytes.div_ceil(1 << 20);
         if needed_bytes <= self.process_capacity() {
             format!("raise maxmemory to {megabytes}mb")
         } else {

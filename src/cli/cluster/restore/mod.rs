@@ -18,14 +18,13 @@ use clap::builder::NonEmptyStringValueParser;
 use futures_util::future::{try_join, try_join_all};
 
 use super::Seed;
-use super::rdb_file::RdbFile;
 use crate::admin::check::RESTORE_MARKER as MARKER;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, Result, bail};
 use crate::cli::output::{BYTES, Outcome, bar, counted};
 use crate::cli::session::{Session, unacknowledged_bytes};
-use marker::Marker;
+use marker::{Holder, Marker};
 use plan::Plan;
 use source::Source;
 use target::Target;
@@ -135,20 +134,18 @@ async fn write(
     let evictions: Vec<Evictions> = before.iter().map(|master| Evictions::since(master, arguments)).collect();
 
     marker.set().await?;
-    if let Err(error) = write_keys(session, target, source, plan, &evictions).await {
+    let written = write_keys(session, target, source, plan, &evictions).await;
+    if written.is_err() {
         // Set the marker again, because it may have been evicted.
         let _ = marker.set().await;
-        return Err(error);
     }
-    let had_marker = marker.remove().await?;
-
-    let mut totals = Totals::default();
-    for (master, evictions) in query_masters(session, target).await?.iter().zip(&evictions) {
-        totals.evicted_keys += evictions.count(&master.info);
-        totals.present_keys += master.info.key_count();
+    let mut totals = written?;
+    // The marker is none of the user's keys, whether it was present or evicted.
+    match marker.remove().await? {
+        Holder::ThisRestore => totals.present_keys = totals.present_keys.saturating_sub(1),
+        Holder::Nobody => totals.evicted_keys = totals.evicted_keys.saturating_sub(1),
+        Holder::AnotherRestore => {}
     }
-    // An evicted marker is none of the user's keys.
-    totals.evicted_keys = totals.evicted_keys.saturating_sub(u64::from(!had_marker));
     Ok(totals)
 }
 
@@ -198,7 +195,7 @@ async fn write_keys(
     source: &Source,
     plan: &Plan,
     evictions: &[Evictions],
-) -> Result<()> {
+) -> Result<Totals> {
     let survey = &target.survey;
     let open =
         |(index, master): (usize, _)| Writer::open(session, master, plan.window_bytes[index], evictions[index].clone());
@@ -206,6 +203,7 @@ async fn write_keys(
     send_keys(target, source, &mut writers).await?;
     try_join_all(writers.iter_mut().map(|writer| await_replicas(session, survey, writer))).await?;
     let current_masters = query_masters(session, target).await?;
+    let mut totals = Totals::default();
     for ((master, current), evictions) in survey.owners().zip(&current_masters).zip(evictions) {
         if current.info.text("run_id") != master.info.text("run_id")
             || current.member.slots != master.member.slots
@@ -214,19 +212,20 @@ async fn write_keys(
             bail!("{} has restarted, failed over or migrated slots during the restore", master.address);
         }
         evictions.check(&current.info)?;
+        totals.evicted_keys += evictions.count(&current.info);
+        totals.present_keys += current.info.key_count();
     }
-    Ok(())
+    Ok(totals)
 }
 
 async fn send_keys(target: &Target, source: &Source, writers: &mut [Writer<'_>]) -> Result<()> {
     let layout = &target.layout;
-    let config = layout.encoding_config();
     let bar = bar("restoring", source.bytes, BYTES);
     let mut payload = Vec::new();
     let mut checked_at = Instant::now();
     let mut keys = 0;
     for file in &source.files {
-        let mut rdb = RdbFile::open_with_encodings(&file.path, &file.slots, &bar, &config)?;
+        let mut rdb = source.open(file, layout, &bar)?;
         while let Some((_, key)) = rdb.next_key()? {
             let entry = key.entry.read();
             if source.selects(entry) && !source.has_expired(entry) {

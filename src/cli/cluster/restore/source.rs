@@ -11,6 +11,8 @@ use super::writer::encode_payload;
 use super::{Arguments, MARKER};
 use crate::admin::topology::all_slots;
 use crate::admin::{Result, bail};
+use crate::base::crc::crc64;
+use crate::base::hash::HashSeed;
 use crate::base::sha::sha256_hex;
 use crate::cli::cluster::backup_list;
 use crate::cli::cluster::manifest::{self, Backup, Entry};
@@ -18,6 +20,7 @@ use crate::cli::cluster::rdb_file::{self, RdbFile};
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::output::{BYTES, bar};
 use crate::cluster::slots::SlotSet;
+use crate::persistence::rdb::build::BuildLimits;
 use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
 use crate::types::compression::Codec;
@@ -27,8 +30,8 @@ use crate::types::compression::Codec;
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 
 pub(super) struct SourceFile {
-    pub(super) path: PathBuf,
-    pub(super) slots: SlotSet,
+    path: PathBuf,
+    slots: SlotSet,
     /// The file's manifest entry. None for a plain RDB file.
     entry: Option<Entry>,
 }
@@ -89,7 +92,7 @@ impl Source {
         }
         let indexes = source.resulting_indexes(layout, arguments);
         let mut meters: Vec<Meter> =
-            layout.policies.iter().map(|policy| Meter::new(layout, policy, &indexes)).collect();
+            layout.policies.iter().map(|policy| Meter::new(layout, policy, &indexes, source.hash_seed())).collect();
         let bar = bar("verifying", source.bytes, BYTES);
         for file in &files {
             source.scan(file, layout, &mut meters, &bar)?;
@@ -103,12 +106,24 @@ impl Source {
         Ok(Source { files, demands: meters.into_iter().map(Meter::finish).collect(), ..source })
     }
 
+    /// Opens a file, whose values get the encodings that the target will give them.
+    pub(super) fn open(&self, file: &SourceFile, layout: &Layout, bar: &ProgressBar) -> Result<RdbFile> {
+        let limits = BuildLimits::new(&layout.encoding_config(), HashSeed::new(self.hash_seed()));
+        RdbFile::open_with_limits(&file.path, &file.slots, bar, limits)
+    }
+
     pub(super) fn selects(&self, entry: EntryRef<'_>) -> bool {
         entry.key() != MARKER.as_bytes() && self.filter.has_key(entry.key())
     }
 
     pub(super) fn has_expired(&self, entry: EntryRef<'_>) -> bool {
         entry.expire_at().is_some_and(|at| at <= self.now_ms)
+    }
+
+    /// The sizes of hash tables vary with their seed. This one gives a dry run and the restore the same prediction, and
+    /// no file can be crafted for it.
+    fn hash_seed(&self) -> u64 {
+        crc64(0, self.fingerprint.as_bytes())
     }
 
     /// Also adds the checksum to the fingerprint.
@@ -153,7 +168,7 @@ impl Source {
 
     /// Decodes and measures every key of a file.
     fn scan(&mut self, file: &SourceFile, layout: &Layout, meters: &mut [Meter], bar: &ProgressBar) -> Result<()> {
-        let mut rdb = RdbFile::open_with_encodings(&file.path, &file.slots, bar, &layout.encoding_config())?;
+        let mut rdb = self.open(file, layout, bar)?;
         let earlier = self.occupied.clone();
         let mut keys = 0;
         let mut payload = Vec::new();

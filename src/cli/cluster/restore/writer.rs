@@ -17,7 +17,7 @@ use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::connection::{Connection, Frame};
 use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::base::crc::crc64;
 use crate::cli::output::counted;
 use crate::cli::session::Session;
@@ -145,18 +145,28 @@ impl<'a> Writer<'a> {
         if self.in_flight.is_closed() {
             return Err(self.reader_error().await);
         }
-        self.connection.send(&self.batch).await?;
-        self.batch.clear();
-        for part in tail {
-            self.connection.send(part).await?;
-        }
+        let sent = self.write_to_socket(tail).await;
         // The reader's timeout starts only now, however long a large key has taken to send.
         let request_count = std::mem::take(&mut self.batched_count);
         if self.in_flight.send(SentBatch { request_count, last_reply, _window_share: share }).is_err() {
             return Err(self.reader_error().await);
         }
-        // The runtime has one thread, so the reader runs only while this task yields.
-        tokio::task::yield_now().await;
+        match sent {
+            // The runtime has one thread, so the reader runs only while this task yields.
+            Ok(()) => tokio::task::yield_now().await,
+            Err(error) if error.kind == ErrorKind::Connection(Fault::NoReply) => return Err(error),
+            // The reader fails too, and may find an error reply that explains why the connection was closed.
+            Err(_) => return Err(self.reader_error().await),
+        }
+        Ok(())
+    }
+
+    async fn write_to_socket(&mut self, tail: &[&[u8]]) -> Result<()> {
+        self.connection.send(&self.batch).await?;
+        self.batch.clear();
+        for part in tail {
+            self.connection.send(part).await?;
+        }
         Ok(())
     }
 
