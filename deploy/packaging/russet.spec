@@ -12,6 +12,7 @@ Release: 1
 Summary: Cache server for the Redis protocol
 License: MIT OR Apache-2.0
 Requires(pre): /usr/sbin/groupadd /usr/sbin/useradd
+Suggests: rclone
 # RPM 4.19 and later make a package require the owners of its files.
 Provides: user(russet) group(russet)
 
@@ -44,7 +45,7 @@ fi
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
   systemctl disable --now russet-backup.timer || true
-  systemctl stop russet-backup.service || true
+  systemctl stop russet-backup.service russet-backup-upload.service || true
   systemctl disable --now russet.service russet-sentinel.service || true
   systemctl stop 'russet@*.service' || true
   systemctl disable russet@.service || true
@@ -57,6 +58,8 @@ fi
 
 %files
 /usr/bin/russet
+/usr/bin/russet-bucket
+/usr/bin/russet-scheduled-backup
 /usr/lib/systemd/system/russet*
 /usr/share/bash-completion/completions/russet
 /usr/share/fish/vendor_completions.d/russet.fish

@@ -38,7 +38,8 @@ class Artifacts(unittest.TestCase):
         self.assertCountEqual([line.split(":")[0] for line in lines] + ["SHA256SUMS"], os.listdir(self.directory))
 
     def test_every_package_has_the_licenses_and_the_backup_units(self) -> None:
-        names = "LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES", "russet-backup.service", "russet-backup.timer"
+        names = ["LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES", "russet-bucket", "russet-scheduled-backup"]
+        names += ["russet-backup.service", "russet-backup-upload.service", "russet-backup.timer"]
         for suffix, command in {".tar.gz": "tar -tf", ".deb": "dpkg-deb -c", ".rpm": "rpm -qlp"}.items():
             listing = run(*command.split(), self.file(suffix))
             for name in names:

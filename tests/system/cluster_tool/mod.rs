@@ -4,6 +4,7 @@ mod backup;
 mod backup_list;
 mod backup_retention;
 mod backup_schedule;
+mod backup_timer;
 mod bucket;
 mod chained_replica;
 mod client;
