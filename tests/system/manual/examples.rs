@@ -90,8 +90,13 @@ fn shown_output_may_differ_in_figures_and_layout_but_not_in_words() {
 }
 
 fn run(page: &str) {
-    let first_port = free_ports(PORTS.len() as u16);
     let text = fs::read_to_string(format!("{ROOT}/{page}")).expect("the page");
+    run_text(page, &text, Command::new("timeout"));
+}
+
+/// `timeout` is that program, with any environment that the page needs.
+pub(super) fn run_text(page: &str, text: &str, mut timeout: Command) {
+    let first_port = free_ports(PORTS.len() as u16);
     assert!(text.contains("# prints "), "the page checks no output");
     let blocks: Vec<&str> = text.split("```").skip(1).step_by(2).collect();
     let script = replace_ports(&script(&blocks), first_port);
@@ -101,7 +106,7 @@ fn run(page: &str) {
     write_executable(&wrapper, WRAPPER);
     std::os::unix::fs::symlink(format!("{ROOT}/scripts"), format!("{dir}/scripts")).expect("a link to the scripts");
     let output = File::create(&trace).expect("the trace file");
-    let mut shell = Command::new("timeout")
+    let mut shell = timeout
         .args(["240", "bash", "-c", &script])
         .current_dir(&dir)
         .env("PATH", format!("{dir}/bin:{}", std::env::var("PATH").expect("PATH")))

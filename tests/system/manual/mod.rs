@@ -1,5 +1,6 @@
 //! Checks the manual against the server: its shell examples run, and its generated pages are current.
 
+mod drill;
 mod examples;
 mod info_fields;
 mod library;
