@@ -234,6 +234,27 @@ fn a_missing_permission_stops_a_restore_before_it_deletes_keys() {
 }
 
 #[test]
+fn a_replica_that_lacks_a_feature_stops_a_restore_before_it_deletes_keys() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    lab.start(1, RUSSET, "--cluster-enabled no");
+    lab.start(2, &redis, "--cluster-enabled no --replicaof 127.0.0.1 @1");
+    lab.ok("ping @0 --wait 60");
+    lab.ok("ping @1 --wait 60");
+    lab.call::<()>(0, "SET session 1");
+    lab.ok("cluster backup @0 plain");
+    lab.call::<()>(0, "BLESS SET session NO-EVICT");
+    lab.ok("cluster backup @0 blessed");
+    lab.call::<()>(1, "SET old 1");
+    wait_until(|| lab.call::<String>(1, "INFO replication").contains("state=online"));
+
+    lab.fails("cluster restore @1 blessed --flush --yes", "BLESS");
+    assert_eq!(lab.call::<Vec<String>>(1, "KEYS *"), ["old"]);
+    lab.ok("cluster restore @1 plain --flush --yes");
+}
+
+#[test]
 fn one_server_is_restored_with_the_indexes_of_its_backup() {
     let mut lab = Lab::new();
     lab.start(0, RUSSET, "--cluster-enabled no");

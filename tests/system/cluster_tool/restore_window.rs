@@ -16,7 +16,7 @@ fn forward_requests(mut tool: &TcpStream, mut server: &TcpStream) -> io::Result<
     loop {
         let length = tool.read(&mut buffer)?;
         let mut requests = buffer[..length].to_vec();
-        if requests.windows(6).any(|word| word == b"ABSTTL") {
+        if requests.windows(4).any(|word| word == b"key:") {
             tool.set_read_timeout(Some(Duration::from_secs(60)))?;
             tool.take(IN_FLIGHT_BYTES).read_to_end(&mut requests)?;
             server.write_all(&requests)?;
@@ -43,6 +43,7 @@ fn relay(tool: TcpStream, port: u16) {
 #[test]
 fn megabytes_are_sent_before_the_first_reply() {
     let lab = standalone();
+    lab.call::<()>(0, "FLUSHALL");
     lab.call::<()>(0, "DEBUG POPULATE 12000 key 1000");
     let digest: String = lab.call(0, "DEBUG DIGEST");
     lab.ok("cluster backup @0 backup");

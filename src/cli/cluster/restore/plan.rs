@@ -140,14 +140,22 @@ fn check_request_size(master: &Node, config: &Fields, source: &Source) -> Result
     bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first")
 }
 
-/// Tests whether the master accepts the commands of the restore.
+/// Tests whether the master accepts the commands of the restore, and each kind of value.
 async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
-    // Nothing is written: the key does not exist, and the payload is invalid.
+    // Nothing is written: the key does not exist, and each sample arrives expired.
     let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
     let key = key.as_bytes();
-    let commands: [&[&[u8]]; 5] =
-        [&[b"RESTORE", key, b"0", b""], &[b"SET", key, b"", b"XX"], &[b"DEL", key], &[b"WAIT", b"0", b"1"], &[b"PING"]];
+    let mut commands: Vec<Vec<&[u8]>> = Vec::new();
+    for payload in source.samples.values() {
+        commands.push(vec![b"RESTORE", key, b"1", payload, b"ABSTTL", b"REPLACE"]);
+    }
+    commands.push(vec![b"SET", key, b"", b"XX"]);
+    commands.push(vec![b"DEL", key]);
+    commands.push(vec![b"WAIT", b"0", b"1"]);
+    commands.push(vec![b"PING"]);
     let mut requests = Vec::new();
+    // This invalid payload tests the permission even if every value is too large for a sample.
+    write_request(&mut requests, &[b"RESTORE", key, b"0", b""]);
     for command in &commands {
         write_request(&mut requests, command);
     }
@@ -155,10 +163,15 @@ async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<
 
     let mut connection = session.client.connect(&master.address).await?;
     connection.send(&requests).await?;
+    if let Err(error) = connection.reply().await
+        && !is_out_of_memory(&error)
+        && !error.message.contains("DUMP payload")
+    {
+        return Err(error);
+    }
     for _ in &commands {
         if let Err(error) = connection.reply().await
             && !is_out_of_memory(&error)
-            && !error.message.contains("DUMP payload")
         {
             return Err(error);
         }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
+use russet_core::prelude::*;
+use russet_core::types::hash::next_field_expiry;
 
 use super::demand::{Demand, IndexDefinition, Meter};
 use super::target::{Layout, Target};
@@ -36,6 +38,14 @@ pub(super) struct SourceFile {
     entry: Option<Entry>,
 }
 
+/// The properties of a value for which a master or its replicas may be too old.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ValueKind {
+    type_number: u8,
+    is_blessed: bool,
+    has_field_expiry: bool,
+}
+
 /// Verified files, and what restoring them requires.
 #[derive(Default)]
 pub(super) struct Source {
@@ -58,6 +68,8 @@ pub(super) struct Source {
     pub(super) highest_db: u16,
     /// The largest payload's size and key.
     pub(super) largest: (u64, Vec<u8>),
+    /// The payload of one small value of each kind.
+    pub(super) samples: BTreeMap<ValueKind, Vec<u8>>,
     /// The source code of each function library, keyed by its first line, which contains its name.
     pub(super) libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(super) has_library_conflict: bool,
@@ -191,6 +203,7 @@ impl Source {
             }
             let target_slot = layout.pinned.slot_in(key.db.0, entry.key());
             let meter = &mut meters[layout.master_of(target_slot)];
+            payload.clear();
             // The entry of a collection does not reveal its size, so every collection is encoded.
             if entry.allocated_bytes() >= LARGE_VALUE_BYTES || matches!(entry.value(), Value::Object(_)) {
                 encode_payload(&mut payload, entry);
@@ -200,6 +213,7 @@ impl Source {
                     self.largest = (size, entry.key().to_vec());
                 }
             }
+            self.sample(entry, &mut payload);
             if let Some(codec) = &self.codec {
                 codec.compress_entry(&mut key.entry);
             }
@@ -218,6 +232,19 @@ impl Source {
             self.has_library_conflict |= self.libraries.insert(header, code.clone()).is_some_and(|other| other != code);
         }
         Ok(())
+    }
+
+    /// Keeps the first small value of each kind. `payload` is the entry's payload, or empty if it is not encoded yet.
+    fn sample(&mut self, entry: EntryRef<'_>, payload: &mut Vec<u8>) {
+        let kind = ValueKind {
+            type_number: entry.value_type() as u8,
+            is_blessed: entry.is_blessed(),
+            has_field_expiry: next_field_expiry(entry).is_some(),
+        };
+        if payload.len() < LARGE_VALUE_BYTES && !self.samples.contains_key(&kind) {
+            encode_payload(payload, entry);
+            self.samples.insert(kind, payload.clone());
+        }
     }
 }
 
