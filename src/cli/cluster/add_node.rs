@@ -3,8 +3,9 @@
 use clap::Args;
 
 use super::migrate::{self, MigrationOptions, Scope};
-use super::{Seed, join};
+use super::{Seed, join, placement};
 use crate::admin::connection::FrameExt;
+use crate::admin::placement::{Layout, Shard};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::endpoint::{Endpoint, addresses, parse_node};
@@ -24,7 +25,7 @@ pub(in crate::cli) struct Arguments {
     /// Add the nodes as replicas of this master (address or ID)
     #[arg(long, value_name = "NODE", group = "role", value_parser = parse_node)]
     replica_of: Option<String>,
-    /// Add the nodes as replicas of the masters that have the fewest
+    /// Add the nodes as replicas of the masters that have the fewest, or that need one in another zone or on another host
     #[arg(long, group = "role")]
     as_replica: bool,
     /// Leave new masters without slots
@@ -37,32 +38,15 @@ pub(in crate::cli) struct Arguments {
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let survey = migrate::settled(session, arguments.seed.address()).await?;
     let new = join::inspect(session, &addresses(&arguments.new)).await?;
-    let is_empty = |node: &Node| node.member.slots.is_empty() && node.info.key_count() == 0;
     let is_new = |id: &str| new.iter().any(|node| node.id() == id);
     for node in new.iter().filter(|node| survey.node(node.id()).is_none()) {
         if !is_empty(node) || node.view.iter().any(|known| survey.node(&known.id).is_none() && !is_new(&known.id)) {
             bail!("{} has keys or slots, or belongs to another cluster; only empty nodes can be added", node.address);
         }
     }
-    let mut masters = Vec::new();
-    let mut replicas = Vec::new();
-    let master_of = join::form_shards(&new, arguments.replicas)?;
-    for (index, node) in new.iter().enumerate() {
-        let master = match &arguments.replica_of {
-            Some(name) => session.find_master(&survey, name).await?,
-            None if !node.member.is_master() => continue,
-            None if arguments.as_replica => master_with_fewest_replicas(&survey, node, &replicas, &[])?,
-            None if master_of[index] == index || !is_empty(node) => {
-                masters.push(node);
-                continue;
-            }
-            None => &new[master_of[index]],
-        };
-        if (node.member.is_master() && !is_empty(node)) || master.id() == node.id() || !master.member.is_master() {
-            bail!("{} is in use and cannot become a replica of {}", node.address, master.address);
-        }
-        replicas.push((node, master));
-    }
+    let roles = Roles::choose(session, arguments, &survey, &new).await?;
+    let result = roles.result(&survey, &new);
+    let Roles { masters, replicas } = roles;
     let nodes: Vec<&Node> = survey.reachable().filter(|node| !is_new(node.id())).chain(&new).collect();
     join::check_settings(session, &nodes, &replicas).await?;
 
@@ -91,6 +75,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             plan.extend(join::warn_of_differences(session, reference, node).await);
         }
     }
+    plan.extend(placement::warnings(&result, &nodes));
     if let Some(dry_run) = session.options.confirm(&plan)? {
         return Ok(dry_run);
     }
@@ -108,21 +93,65 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(Outcome::message(text).with("moved_slots", moved))
 }
 
-/// The master with the fewest working replicas, counting `planned` replicas and ignoring `leaving` nodes. In a tie, a
-/// master on a different host is preferred.
-pub(super) fn master_with_fewest_replicas<'a>(
-    survey: &'a Survey,
-    replica: &Node,
-    planned: &[(&Node, &Node)],
-    leaving: &[&str],
-) -> Result<&'a Node> {
-    let stays = |node: &&Node| node.error.is_none() && !leaving.contains(&node.id());
-    let master = survey.owners().filter(stays).min_by_key(|master| {
-        let planned = planned.iter().filter(|(_, other)| other.id() == master.id()).count();
-        (
-            survey.replicas_of(master).filter(stays).count() + planned,
-            master.member.address.host == replica.member.address.host,
-        )
-    });
-    master.ok_or_else(|| format!("no master is available for {}", replica.address).into())
+/// The roles of the new nodes.
+struct Roles<'a> {
+    masters: Vec<&'a Node>,
+    /// Each node that has yet to become a replica, with its master.
+    replicas: Vec<(&'a Node, &'a Node)>,
+}
+
+impl<'a> Roles<'a> {
+    async fn choose(
+        session: &Session<'_>,
+        arguments: &Arguments,
+        survey: &'a Survey,
+        new: &'a [Node],
+    ) -> Result<Roles<'a>> {
+        let mut layout = survey.settled_layout();
+        // Ignore the roles that an interrupted run has assigned, so that a second run forms the same shards.
+        for node in new.iter().filter(|node| node.member.is_master()) {
+            layout.remove(node.id());
+        }
+        let mut roles = Roles { masters: Vec::new(), replicas: Vec::new() };
+        if let Some(name) = &arguments.replica_of {
+            let master = session.find_master(survey, name).await?;
+            roles.replicas = new.iter().map(|node| (node, master)).collect();
+        } else if arguments.as_replica {
+            let unattached: Vec<&Node> = new.iter().filter(|node| node.member.is_master()).collect();
+            roles.replicas = placement::choose_masters(survey, &layout, &unattached)?;
+        } else {
+            let master_of = join::form_shards(&layout, new, arguments.replicas)?;
+            for (index, node) in new.iter().enumerate().filter(|(_, node)| node.member.is_master()) {
+                let planned = &new[master_of[index]];
+                // A failover between two runs can change the plan. The roles from the first run then remain.
+                let is_followed = new.iter().any(|other| other.member.replicates(&node.member));
+                if planned.id() == node.id() || is_followed || !is_empty(node) {
+                    roles.masters.push(node);
+                } else {
+                    let followed = new.iter().find(|other| planned.member.replicates(&other.member));
+                    roles.replicas.push((node, followed.unwrap_or(planned)));
+                }
+            }
+        }
+        for (node, master) in &roles.replicas {
+            if (node.member.is_master() && !is_empty(node)) || master.id() == node.id() || !master.member.is_master() {
+                bail!("{} is in use and cannot become a replica of {}", node.address, master.address);
+            }
+        }
+        Ok(roles)
+    }
+
+    /// The layout once the new masters own slots.
+    fn result(&self, survey: &'a Survey, new: &'a [Node]) -> Layout<'a> {
+        let mut layout = survey.settled_layout();
+        for master in self.masters.iter().filter(|master| master.member.slots.is_empty()) {
+            let attached = new.iter().filter(|node| node.member.replicates(&master.member));
+            layout.shards.push(Shard { master: master.server(), replicas: attached.map(Node::server).collect() });
+        }
+        placement::with_attached(layout, &self.replicas)
+    }
+}
+
+fn is_empty(node: &Node) -> bool {
+    node.member.slots.is_empty() && node.info.key_count() == 0
 }

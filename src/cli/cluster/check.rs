@@ -5,7 +5,8 @@ use serde_json::json;
 
 use super::Seed;
 use crate::admin::Result;
-use crate::admin::check::{CODES, Severity, check};
+use crate::admin::check::{CODES, Severity, check, check_survival};
+use crate::admin::placement::Domain;
 use crate::admin::survey::Survey;
 use crate::cli::output::{Outcome, counted, wrap};
 use crate::cli::session::Session;
@@ -20,6 +21,9 @@ pub(in crate::cli) struct Arguments {
     /// Omit these findings
     #[arg(long, value_name = "CODE,...", value_delimiter = ',', value_parser = CODES)]
     ignore: Vec<String>,
+    /// Warn unless the cluster survives the loss of any one host, or of any one zone
+    #[arg(long, value_name = "LOSS,...", value_delimiter = ',', value_parser = Domain::ALL.map(Domain::noun))]
+    survive: Vec<String>,
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
@@ -38,6 +42,12 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Outcome, bool)> {
     let survey = session.survey(arguments.seed.address()).await?;
     let mut findings = check(&session.client, &survey).await;
+    for domain in Domain::ALL {
+        if arguments.survive.iter().any(|loss| loss == domain.noun()) {
+            findings.extend(check_survival(&survey, domain));
+        }
+    }
+    findings.sort_by_key(|finding| finding.severity);
     findings.retain(|finding| !arguments.ignore.iter().any(|code| code == finding.code));
     let (state, exit_code) = match findings.first().map(|finding| finding.severity) {
         Some(Severity::Critical) => ("critical", 2),

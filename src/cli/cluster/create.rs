@@ -2,8 +2,9 @@
 
 use clap::Args;
 
-use super::{join, status};
+use super::{join, placement, status};
 use crate::admin::address::Address;
+use crate::admin::placement::{Layout, Shard};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 use crate::base::slot::SLOTS;
@@ -53,7 +54,7 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Plans the cluster. Returns None if the nodes already form a cluster.
     async fn new(session: &Session<'_>, nodes: &'a [Node], replicas: u16) -> Result<Option<Plan<'a>>> {
-        let master_of = join::form_shards(nodes, replicas)?;
+        let master_of = join::form_shards(&Layout::default(), nodes, replicas)?;
         let count = nodes.len() / (usize::from(replicas) + 1);
         let boundary = |shard: usize| (SLOTS * shard + count / 2) / count;
         let mut plan = Plan { nodes: nodes.iter().collect(), masters: Vec::new(), replicas: Vec::new() };
@@ -111,7 +112,18 @@ impl<'a> Plan<'a> {
         let lacks_failover = self.masters.len() < 3 || self.masters.len() == self.nodes.len();
         let warning =
             lacks_failover.then(|| "warning: automatic failover needs three masters, and replicas".to_owned());
-        masters.chain(replicas).chain(warning).collect()
+        masters.chain(replicas).chain(warning).chain(placement::warnings(&self.result(), &self.nodes)).collect()
+    }
+
+    fn result(&self) -> Layout<'a> {
+        let mut layout = Layout { shards: self.masters.iter().map(|(node, ..)| Shard::new(node.server())).collect() };
+        // An interrupted run has attached some replicas already.
+        for node in &self.nodes {
+            if let Some(master_id) = &node.member.master_id {
+                layout.attach(node.server(), master_id);
+            }
+        }
+        placement::with_attached(layout, &self.replicas)
     }
 
     async fn apply(&self, session: &Session<'_>) -> Result<()> {

@@ -2,11 +2,12 @@
 
 use tokio::net::TcpStream;
 
-use super::placement::{Location, place};
+use super::placement;
 use crate::admin::address::Address;
 use crate::admin::check::{differences, pinning_conflict};
 use crate::admin::client::Fields;
 use crate::admin::peer_access::{self, Purpose, shares_bus_secret};
+use crate::admin::placement::Layout;
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
@@ -56,22 +57,18 @@ pub(in crate::cli) async fn resolve(node: &Node) -> Result<String> {
     Ok(peer.ip().to_string())
 }
 
-/// Splits new nodes into shards. Returns the index of each node's master; a master has its own index.
-pub(super) fn form_shards(nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
+/// Splits new nodes into shards that join `layout`. Returns the index of each node's master; a master has its own index.
+pub(super) fn form_shards(layout: &Layout<'_>, nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
     let shard_size = usize::from(replicas) + 1;
     if nodes.len() < shard_size {
         bail!("a master with {} needs {shard_size} nodes", counted(replicas, "replica"));
     }
-    Ok(spread(nodes, nodes.len() / shard_size))
+    Ok(placement::form_shards(layout, nodes, nodes.len() / shard_size))
 }
 
 /// Like `form_shards`, but forms `shard_count` shards. `shard_count` must not exceed the number of nodes.
 pub(in crate::cli) fn spread(nodes: &[Node], shard_count: usize) -> Vec<usize> {
-    place(&nodes.iter().map(location).collect::<Vec<_>>(), shard_count)
-}
-
-pub(super) fn location(node: &Node) -> Location {
-    Location { host: node.member.address.host.clone(), zone: node.info.text("availability_zone").to_owned() }
+    placement::form_shards(&Layout::default(), nodes, shard_count)
 }
 
 pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::add_node::master_with_fewest_replicas;
 use super::migrate::{self, MigrationOptions, Scope};
-use super::{Seed, join, lost_shard};
+use super::{Seed, join, lost_shard, placement};
 use crate::admin::address::Address;
+use crate::admin::placement::Layout;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::endpoint::parse_node;
@@ -97,18 +97,28 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 fn reassign_orphans<'a>(survey: &'a Survey, leaving: &[&str]) -> Result<Vec<(&'a Node, &'a Node)>> {
     let stays = |node: &Node| !leaving.contains(&node.id());
     let mut orphans = Vec::new();
+    let mut shardless = Vec::new();
     for followed in survey.nodes.iter().filter(|node| !stays(node)) {
         // A replica that follows a leaving replica stays in its shard, so that it keeps its data.
         let shard_master = survey.shard_master(followed).filter(|master| stays(master));
         for replica in survey.replicas_of(followed).filter(|replica| stays(replica)) {
-            let master = match shard_master {
-                Some(master) => master,
-                None => master_with_fewest_replicas(survey, replica, &orphans, leaving)?,
-            };
-            orphans.push((replica, master));
+            match shard_master {
+                Some(master) => orphans.push((replica, master)),
+                None => shardless.push(replica),
+            }
         }
     }
+    let layout = remaining_layout(survey, leaving, &orphans);
+    orphans.extend(placement::choose_masters(survey, &layout, &shardless)?);
     Ok(orphans)
+}
+
+fn remaining_layout<'a>(survey: &'a Survey, leaving: &[&str], orphans: &[(&'a Node, &'a Node)]) -> Layout<'a> {
+    let mut layout = survey.settled_layout();
+    for id in leaving {
+        layout.remove(id);
+    }
+    placement::with_attached(layout, orphans)
 }
 
 fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], arguments: &Arguments) -> Vec<String> {
@@ -131,6 +141,7 @@ fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], argum
     if masters.len() < 3 {
         plan.push("warning: automatic failover needs at least three masters".to_owned());
     }
+    plan.extend(placement::warnings(&remaining_layout(survey, leaving, orphans), &Vec::from_iter(&survey.nodes)));
     plan
 }
 

@@ -1,11 +1,12 @@
 //! `russet pod join`. Each attempt derives one step from the state of all pods, until this pod's node has a role.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
 use futures_util::future::join_all;
 
 use super::lost_nodes::{self, is_lost};
+use super::role::{Vacancies, has_role};
 use super::{addresses, is_other_pod, lock};
 use crate::admin::address::Address;
 use crate::admin::survey::Node;
@@ -15,6 +16,9 @@ use crate::cli::cluster::{self, create};
 use crate::cli::output::{Outcome, note};
 use crate::cli::session::Session;
 use crate::reactor::start::random_seed;
+
+/// How long a pod waits for other new pods, while the number of masters does not change. It then takes any free role.
+const PLACEMENT_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
@@ -44,6 +48,12 @@ struct Joiner<'a> {
     addresses: Vec<Address>,
     /// Is this node a new master that has yet to receive its full share of the slots?
     is_growing: bool,
+    wait: Option<PlacementWait>,
+}
+
+struct PlacementWait {
+    since: Instant,
+    master_count: usize,
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
@@ -53,7 +63,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         bail!("{myself} is not one of the first {} pods of {pods}", addresses.len());
     }
     session.options.confirm(&[format!("make {myself} a member of a cluster with {shards} shards")])?;
-    let mut joiner = Joiner { session, arguments, addresses, is_growing: false };
+    let mut joiner = Joiner { session, arguments, addresses, is_growing: false, wait: None };
     let mut reported = String::new();
     let mut _announcement;
     for attempts in 1u64.. {
@@ -126,28 +136,30 @@ impl Joiner<'_> {
         if let Some(lost) = seed.view.iter().find(|member| is_lost(pods, member)) {
             bail!("the lost node {} has not been replaced", lost.id);
         }
+        let vacancies = Vacancies::new(pods, seed, myself);
+        if !has_role(myself)
+            && !self.is_growing
+            && let Some(reason) = vacancies.reason_to_wait(self.arguments.shards.into(), self.addresses.len())
+            && self.may_wait(owners().count())
+        {
+            bail!("{reason}");
+        }
         let mut words = vec!["add-node".to_owned(), seed.address.to_string(), myself.address.to_string()];
         self.is_growing = has_role(myself) || owners().count() < self.arguments.shards.into();
         if !self.is_growing {
-            let shares_zone = |id: &str| {
-                let zone = myself.info.text("availability_zone");
-                pods.iter().any(|pod| pod.id() == id && pod.info.text("availability_zone") == zone)
-            };
-            // Prefer each pod's own report, because the pod may have become a replica too recently for the seed to
-            // know.
-            let members = seed
-                .view
-                .iter()
-                .map(|seen| pods.iter().find(|pod| pod.id() == seen.id).map_or(seen, |pod| &pod.member));
-            let neediest = owners().min_by_key(|master| {
-                (members.clone().filter(|member| member.replicates(master)).count(), shares_zone(&master.id))
-            });
-            words.extend(neediest.map(|master| format!("--replica-of={}", master.id)));
+            words.extend(vacancies.master_id().map(|id| format!("--replica-of={id}")));
         }
         let line = ClusterCommandLine::try_parse_from([String::new()].into_iter().chain(words));
         cluster::run(&line.map_err(|error| error.to_string())?.command, self.session.options).await?;
         self.is_growing = false;
         Ok(())
+    }
+
+    /// Starts or continues the wait for other new pods. Returns false once it has lasted `PLACEMENT_WAIT`.
+    fn may_wait(&mut self, master_count: usize) -> bool {
+        self.wait.take_if(|wait| wait.master_count != master_count);
+        let wait = self.wait.get_or_insert(PlacementWait { since: Instant::now(), master_count });
+        wait.since.elapsed() < PLACEMENT_WAIT
     }
 
     async fn meet(&self, pod: &Node) -> Result<()> {
@@ -182,10 +194,6 @@ impl Joiner<'_> {
     fn myself<'p>(&self, pods: &'p [Node]) -> &'p Node {
         pods.iter().find(|pod| pod.address == self.arguments.myself).expect("the query includes this pod")
     }
-}
-
-fn has_role(node: &Node) -> bool {
-    !node.member.is_master() || !node.member.slots.is_empty()
 }
 
 /// Does `myself` know `pod` under another host name, as after the volumes were restored into another namespace?

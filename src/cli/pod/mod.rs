@@ -4,6 +4,7 @@
 mod join;
 mod lock;
 mod lost_nodes;
+mod role;
 mod sentinel;
 
 use clap::Subcommand;

@@ -13,15 +13,17 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::connection::FrameExt;
+use super::placement::Domain;
 use super::settings::{SHARED_DIRECTIVES, SHARED_SECRETS, Settings};
 use super::survey::{Node, Survey};
+use super::survival::{Survival, Verdict};
 use super::topology::abbreviate;
 use super::{ErrorKind, Result};
 use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub const CODES: [&str; 30] = [
+pub const CODES: [&str; 32] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -44,6 +46,8 @@ pub const CODES: [&str; 30] = [
     "replica-uncompressed",
     "sync-replication",
     "single-host",
+    "host-loss",
+    "zone-loss",
     "persistence",
     "memory",
     "mixed-versions",
@@ -58,7 +62,8 @@ pub const CODES: [&str; 30] = [
 /// The key allows the same restore to be repeated although the cluster already has keys.
 pub const RESTORE_MARKER: &str = "russet:restore-in-progress";
 
-const LAG_BYTES_MAX: u64 = 16 << 20;
+/// A replica that is this far behind its master does not count as in sync.
+pub const LAG_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -104,6 +109,21 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     checker.settings(&settings);
     checker.findings.sort_by_key(|finding| finding.severity);
     checker.findings
+}
+
+/// A warning, unless the cluster is known to survive the loss of any one host or zone.
+pub fn check_survival(survey: &Survey, domain: Domain) -> Option<Finding> {
+    let survival = Survival::of(survey, domain);
+    if survival.verdict == Verdict::Survives {
+        return None;
+    }
+    let code = match domain {
+        Domain::Host => "host-loss",
+        Domain::Zone => "zone-loss",
+    };
+    let mut checker = Checker { survey, findings: Vec::new() };
+    checker.add(Warning, code, survival.summary(), &survival.remedy);
+    checker.findings.pop()
 }
 
 /// The problems that `check` would newly report if the nodes' settings changed from `before` to `after`.
@@ -410,14 +430,14 @@ impl Checker<'_> {
                 Warning,
                 "single-host",
                 format!("master {address} and all its replicas share one host"),
-                &add_replica,
+                "Run `russet cluster spread ADDR --move-replicas`, or add a replica on another host.",
             );
         } else if let zone = master.info.text("availability_zone")
             && !zone.is_empty()
             && replicas.iter().all(|replica| replica.info.text("availability_zone") == zone)
             && self.survey.reachable().any(|node| ![zone, ""].contains(&node.info.text("availability_zone")))
         {
-            let remedy = "Move a replica to another zone, or swap two replicas with CLUSTER REPLICATE.";
+            let remedy = "Run `russet cluster spread ADDR --move-replicas`, or add a replica in another zone.";
             self.add(Notice, "single-host", format!("master {address} and all its replicas run in {zone:?}"), remedy);
         }
     }

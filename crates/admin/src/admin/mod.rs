@@ -8,9 +8,11 @@ pub mod client;
 pub mod connection;
 pub mod migration;
 pub mod peer_access;
+pub mod placement;
 pub mod settings;
 pub mod status;
 pub mod survey;
+pub mod survival;
 pub mod topology;
 
 use std::fmt;

@@ -39,6 +39,7 @@ pub(super) const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth",
 const OTHER_DIRECTIVES: &[&str] = &[
     "aclfile",
     "bind",
+    "cluster-allow-replica-migration",
     "cluster-bus-previous-secret",
     "cluster-preferred-endpoint-type",
     "cluster-replica-no-failover",

@@ -4,7 +4,9 @@ use serde::Serialize;
 
 use super::address::Address;
 use super::migration::Migration;
+use super::placement::Domain;
 use super::survey::{Node, Survey};
+use super::survival::Survival;
 
 #[derive(Debug, Serialize)]
 pub struct Status {
@@ -14,6 +16,8 @@ pub struct Status {
     pub(crate) uncovered_slots: usize,
     pub shards: Vec<Shard>,
     pub migrations: Vec<Migration>,
+    /// The judgements for the loss of a host and of a zone.
+    pub(crate) survival: [Survival; 2],
 }
 
 #[derive(Debug, Serialize)]
@@ -30,6 +34,8 @@ pub struct NodeStatus {
     pub id: String,
     pub address: Address,
     pub hostname: Option<String>,
+    /// The node's `availability-zone`. Null if it is not set, or if the node is unreachable.
+    pub zone: Option<String>,
     pub role: &'static str,
     /// `ok`, `unreachable`, `loading`, `link-down`, `cluster-down`, `shard-down` or `out-of-sync`.
     pub state: &'static str,
@@ -85,6 +91,7 @@ impl Status {
             uncovered_slots,
             shards: survey.nodes.iter().filter(|node| survey.master_of(node).is_none()).map(shard).collect(),
             migrations: exports.cloned().collect(),
+            survival: Domain::ALL.map(|domain| Survival::of(survey, domain)),
         }
     }
 }
@@ -98,6 +105,7 @@ impl NodeStatus {
             id: node.id().to_owned(),
             address: node.address.clone(),
             hostname: node.member.hostname.clone(),
+            zone: node.info.0.get("availability_zone").filter(|zone| !zone.is_empty()).cloned(),
             role: if node.member.is_master() { "master" } else { "replica" },
             state: state_of(node),
             error: node.error.as_ref().map(ToString::to_string),

@@ -1,10 +1,11 @@
 //! Checks for conditions that would make the next failover fail even though every node is running and connected.
 
-use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::Checker;
 use super::Severity::{Notice, Warning};
 use crate::admin::peer_access;
+use crate::admin::placement::Domain;
 use crate::admin::settings::Settings;
 use crate::admin::survey::Node;
 
@@ -31,22 +32,21 @@ impl Checker<'_> {
 
     /// Reports a host or zone with so many masters that its loss would leave no majority for an election.
     fn quorum(&mut self) {
-        let survey = self.survey;
-        let total = self.survey.owners().count();
-        let crowded = |domain_of: fn(&Node) -> &str| {
-            let mut counts = BTreeMap::<&str, usize>::new();
-            for master in survey.owners() {
-                *counts.entry(domain_of(master)).or_default() += 1;
-            }
-            counts.into_iter().filter(|(name, count)| !name.is_empty() && total >= 3 && 2 * count >= total)
-        };
+        let layout = self.survey.layout();
+        let total = layout.shards.len();
+        if total < 3 {
+            return;
+        }
         let remedy = "Spread the masters over at least three hosts or zones, with `russet cluster spread ADDR`.";
-        for (host, count) in crowded(|node| if node.address.is_loopback() { "" } else { &node.address.host }) {
+        for (host, count) in layout.crowded(Domain::Host) {
+            if host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
+                continue;
+            }
             let message =
                 format!("{count} of {total} masters run on {host}; without that host, no replica can be elected");
             self.add(Warning, "single-host", message, remedy);
         }
-        for (zone, count) in crowded(|node| node.info.text("availability_zone")) {
+        for (zone, count) in layout.crowded(Domain::Zone) {
             let message =
                 format!("{count} of {total} masters run in {zone:?}; without that zone, no replica can be elected");
             self.add(Notice, "single-host", message, remedy);
