@@ -11,7 +11,8 @@ use crate::cli::session::Session;
 
 const REPLICA_MIGRATION: &str = "cluster-allow-replica-migration";
 
-/// The best repair. Fails if a shard stays exposed only because a replica is unfit for its new master.
+/// The best repair. Fails if a shard stays exposed only because a replica is unfit for its new master, or if a
+/// promoted replica would refuse writes.
 pub(super) fn choose<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>) -> Result<Repair<'a>> {
     if !layout.names(Domain::Zone).is_empty()
         && let Some(server) = layout.servers().find(|server| server.zone.is_empty())
@@ -25,6 +26,11 @@ pub(super) fn choose<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>) -> Resu
             if let Some(reason) = inventory.deficiency(&layout.shards[step.to].master, &step.replica) {
                 bail!("{} cannot be moved: {reason}\nNothing was changed.", inventory.node(&step.replica).address);
             }
+        }
+    }
+    for (before, after) in layout.shards.iter().zip(&repair.result.shards) {
+        if after.master != before.master {
+            require_enough_replicas(inventory, after, "a failover")?;
         }
     }
     Ok(repair)
@@ -74,13 +80,13 @@ pub(super) fn check<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>, moves: &
             }
         }
         current.apply(step);
-        require_enough_replicas(inventory, &current.shards[step.from], replica.node)?;
+        require_enough_replicas(inventory, &current.shards[step.from], &format!("moving {}", replica.node.address))?;
     }
     require_no_replica_migration(inventory, layout, moves)
 }
 
-/// Fails if the master of `shard`, which `moved` has left, would refuse writes.
-fn require_enough_replicas(inventory: &Inventory<'_>, shard: &Shard<'_>, moved: &Node) -> Result<()> {
+/// Fails if the master of `shard` would refuse writes. `step` describes the change that leads to this shard.
+fn require_enough_replicas(inventory: &Inventory<'_>, shard: &Shard<'_>, step: &str) -> Result<()> {
     let settings = inventory.settings(&shard.master)?;
     let config = &settings.config;
     // All replicas are connected, but only Russet joins an in-sync set.
@@ -92,9 +98,8 @@ fn require_enough_replicas(inventory: &Inventory<'_>, shard: &Shard<'_>, moved: 
         let required = config.number(directive);
         if applies && (remaining as u64) < required {
             bail!(
-                "moving {} would stop the writes of {}: it would have {}, and {directive} is {required}\n\
+                "{step} would stop the writes of {}: it would have {}, and {directive} is {required}\n\
                  Add a replica to that shard first, or lower {directive} during the repair.",
-                moved.address,
                 settings.node.address,
                 counted(remaining, "replica")
             );

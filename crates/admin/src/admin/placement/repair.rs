@@ -12,8 +12,8 @@ use std::cmp::Reverse;
 use super::assignment::{self, Cost, ranked};
 use super::{Domain, Fitness, Layout, Server, Shard};
 
-/// How many replicas per kind of domain are tried as an additional move that gives the masters their majority.
-const FORCED_MOVES_MAX: usize = 6;
+/// How many exclusions are tried for each kind of domain. Each costs one more assignment.
+const EXCLUSIONS_MAX: usize = 6;
 
 /// A replica changes its shard, which costs a full sync. Shards are named by their index.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +39,13 @@ struct Seat {
     is_spare: bool,
 }
 
+/// Keeps a replica out of a shard.
+#[derive(Clone, Copy, PartialEq)]
+struct Exclusion<'a> {
+    id: &'a str,
+    shard: usize,
+}
+
 struct Planner<'p, 'a> {
     layout: &'p Layout<'a>,
     is_fit: Fitness<'p>,
@@ -49,22 +56,18 @@ struct Planner<'p, 'a> {
 impl<'a> Layout<'a> {
     pub fn repair(&self, is_fit: Fitness<'_>) -> Repair<'a> {
         let planner = Planner::new(self, is_fit);
-        let mut best = Repair { moves: Vec::new(), result: self.with_failovers(is_fit) };
+        let unmoved = Repair { moves: Vec::new(), result: self.with_failovers(is_fit) };
         if !planner.needs_repair.contains(&true) {
-            return best;
+            return unmoved;
         }
-        if let Some(repair) = planner.plan(None) {
-            best = repair;
-        }
-        for replica in best.result.scarce_replicas(self) {
-            if let Some(repair) = planner.plan(Some(replica.id))
-                && (repair.result.risk(), repair.moves.len()) < (best.result.risk(), best.moves.len())
-                && Domain::ALL.into_iter().any(|domain| repair.result.survives(domain))
-            {
-                best = repair;
-            }
-        }
-        best
+        let Some(cheapest) = planner.plan(None) else { return unmoved };
+        let alternatives =
+            cheapest.result.exclusions().into_iter().filter_map(|exclusion| planner.plan(Some(exclusion)));
+        let better = alternatives
+            .filter(|repair| repair.result.survives_more_than(&cheapest.result))
+            .min_by_key(|repair| (repair.result.risk(), repair.moves.len()));
+        let best = better.unwrap_or(cheapest);
+        if unmoved.result.survives_more_than(&best.result) { unmoved } else { best }
     }
 
     pub fn apply(&mut self, step: &Move<'a>) {
@@ -73,21 +76,24 @@ impl<'a> Layout<'a> {
     }
 
     /// Even if no shard is exposed, the masters stay crowded if one shard has all the nodes outside two hosts or zones.
-    /// Returns replicas of `original` whose move could resolve that: those in the domains that the fewest shards use.
-    fn scarce_replicas(&self, original: &Layout<'a>) -> Vec<Server<'a>> {
-        let mut scarce = Vec::new();
+    /// Returns the exclusions that could resolve that: those of the nodes whose domains the fewest shards use.
+    fn exclusions(&self) -> Vec<Exclusion<'a>> {
+        let mut exclusions = Vec::new();
         for domain in Domain::ALL {
             let is_any_exposed = self.shards.iter().any(|shard| shard.is_exposed(domain));
             if is_any_exposed || self.crowded(domain).is_empty() || !self.can_keep_majority(domain) {
                 continue;
             }
-            let mut replicas: Vec<Server<'a>> = original.shards.iter().flat_map(Shard::candidates).collect();
-            replicas.sort_by_cached_key(|replica| {
-                self.shards.iter().filter(|shard| shard.servers().any(|peer| domain.is_shared(replica, peer))).count()
+            let mut placed = Vec::new();
+            for (index, shard) in self.shards.iter().enumerate() {
+                placed.extend(shard.servers().map(|server| (server, Exclusion { id: server.id, shard: index })));
+            }
+            placed.sort_by_cached_key(|(server, _)| {
+                self.shards.iter().filter(|shard| shard.servers().any(|peer| domain.is_shared(server, peer))).count()
             });
-            scarce.extend(replicas.into_iter().take(FORCED_MOVES_MAX));
+            exclusions.extend(placed.into_iter().take(EXCLUSIONS_MAX).map(|(_, exclusion)| exclusion));
         }
-        scarce
+        exclusions
     }
 }
 
@@ -105,15 +111,15 @@ impl<'p, 'a> Planner<'p, 'a> {
         Planner { layout, is_fit, needs_repair: layout.shards.iter().map(needs_repair).collect() }
     }
 
-    /// The cheapest repair in which the replica `forced` leaves its shard. None if that repair would harm a safe shard.
-    fn plan(&self, forced: Option<&str>) -> Option<Repair<'a>> {
+    /// The cheapest repair that respects `exclusion` where possible. None if that repair would harm a safe shard.
+    fn plan(&self, exclusion: Option<Exclusion<'_>>) -> Option<Repair<'a>> {
         let seats = self.seats();
         let mut replicas = Vec::new();
         let mut costs = Vec::new();
         for (from, shard) in self.layout.shards.iter().enumerate() {
             for replica in shard.candidates() {
                 replicas.push((replica, from));
-                costs.push(seats.iter().map(|seat| self.cost(&replica, from, seat, forced)).collect());
+                costs.push(seats.iter().map(|seat| self.cost(&replica, from, seat, exclusion)).collect());
             }
         }
         let mut moves = Vec::new();
@@ -142,7 +148,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         seats
     }
 
-    fn cost(&self, replica: &Server<'_>, from: usize, seat: &Seat, forced: Option<&str>) -> Cost {
+    fn cost(&self, replica: &Server<'_>, from: usize, seat: &Seat, exclusion: Option<Exclusion<'_>>) -> Cost {
         let shard = &self.layout.shards[seat.shard];
         let is_move = from != seat.shard;
         let protects = |domain| replica.protects(&shard.master, domain);
@@ -151,12 +157,12 @@ impl<'p, 'a> Planner<'p, 'a> {
         let is_unfit = is_move && !(self.is_fit)(&shard.master, replica);
         // Leaving every replica in its shard breaks none of these rules, so the cheapest assignment breaks none.
         let broken_rules = Cost::from(exposes_shard) + Cost::from(is_unfit) - Cost::from(!seat.is_optional);
-        let ignores_force = !is_move && forced == Some(replica.id);
+        let is_excluded = exclusion == Some(Exclusion { id: replica.id, shard: seat.shard });
         let [host_gain, zone_gain] = Domain::ALL.map(|domain| Cost::from(seat.index == 0 && protects(domain)));
         let shares_zone = shard.servers().any(|peer| peer.id != replica.id && Domain::Zone.is_shared(replica, peer));
         ranked(&[
             broken_rules,
-            Cost::from(ignores_force),
+            Cost::from(is_excluded),
             -host_gain,
             -zone_gain,
             Cost::from(seat.is_spare),

@@ -219,14 +219,14 @@ fn a_new_replica_passes_over_smaller_shards_only_for_survival() {
     assert_eq!(counts("aaa bb ca", Balance::UnlessFatal), [2, 1, 2]);
 }
 
-/// Searches breadth-first for the fewest moves after which failovers reach a layout that survives each host. A safe
+/// Searches breadth-first for the fewest moves after which failovers reach a layout that survives each loss. A safe
 /// shard stays safe and keeps its size throughout, and every shard ends with its size.
-fn fewest_moves(start: &Layout<'static>) -> Option<usize> {
+fn fewest_moves(start: &Layout<'static>, domain: Domain) -> Option<usize> {
     let counts = replica_counts(start);
     let mut seen = BTreeSet::new();
     let mut queue = std::collections::VecDeque::from([(start.clone(), 0)]);
     while let Some((layout, distance)) = queue.pop_front() {
-        if replica_counts(&layout) == counts && survives_after_failovers(&layout.shards, 0, Domain::Host) {
+        if replica_counts(&layout) == counts && survives_after_failovers(&layout.shards, 0, domain) {
             return Some(distance);
         }
         for (from, shard) in layout.shards.iter().enumerate() {
@@ -235,7 +235,7 @@ fn fewest_moves(start: &Layout<'static>) -> Option<usize> {
                 next.apply(&Move { replica, from, to });
                 next.shards[to].replicas.sort_by_key(|replica| replica.host);
                 let hosts: Vec<_> = next.servers().map(|server| server.host).collect();
-                if !harms_safe_shard(start, &next) && seen.insert((hosts, replica_counts(&next))) {
+                if !harms_safe_shard(start, &next, domain) && seen.insert((hosts, replica_counts(&next))) {
                     queue.push_back((next, distance + 1));
                 }
             }
@@ -244,9 +244,9 @@ fn fewest_moves(start: &Layout<'static>) -> Option<usize> {
     None
 }
 
-fn harms_safe_shard(start: &Layout<'_>, current: &Layout<'_>) -> bool {
+fn harms_safe_shard(start: &Layout<'_>, current: &Layout<'_>, domain: Domain) -> bool {
     start.shards.iter().zip(&current.shards).any(|(before, now)| {
-        !before.is_exposed(Domain::Host) && (now.is_exposed(Domain::Host) || now.replicas.len() < before.replicas.len())
+        !before.is_exposed(domain) && (now.is_exposed(domain) || now.replicas.len() < before.replicas.len())
     })
 }
 
@@ -254,16 +254,18 @@ fn harms_safe_shard(start: &Layout<'_>, current: &Layout<'_>) -> bool {
 fn a_repair_takes_the_fewest_moves_and_harms_no_safe_shard() {
     let is_interrupted = |shape: &[usize]| shape.contains(&0) || shape == [1, 2, 3];
     for shape in SHAPES.into_iter().filter(|shape| !is_interrupted(shape)) {
-        for layout in layouts(shape, [0, 1, 2, 3]) {
+        let on_hosts = layouts(shape, [0, 0, 0, 0]).into_iter().map(|layout| (layout, Domain::Host));
+        let in_zones = layouts(shape, [0, 0, 1, 2]).into_iter().map(|layout| (layout, Domain::Zone));
+        for (layout, domain) in on_hosts.chain(in_zones) {
             let Repair { moves, result } = layout.repair(&always_fit);
-            if layout.can_keep_majority(Domain::Host) {
-                assert_eq!(result.survives(Domain::Host).then_some(moves.len()), fewest_moves(&layout), "{layout:?}");
+            if layout.can_keep_majority(domain) {
+                assert_eq!(result.survives(domain).then_some(moves.len()), fewest_moves(&layout, domain), "{layout:?}");
             }
             assert_eq!(replica_counts(&result), shape);
             let mut current = layout.clone();
             for step in &moves {
                 current.apply(step);
-                assert!(!harms_safe_shard(&layout, &current), "{layout:?}: {moves:?}");
+                assert!(!harms_safe_shard(&layout, &current, domain), "{layout:?}: {moves:?}");
             }
         }
     }
