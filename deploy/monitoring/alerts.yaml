@@ -64,6 +64,19 @@ groups:
         annotations:
           summary: "Master {{ $labels.instance }} has no replica"
           description: Restart its replica, or add one with `russet cluster add-node`.
+      - alert: RussetMastersCrowdedInZone
+        # The second condition holds if an even spread would leave every zone with less than half of the masters.
+        expr: >-
+          sum by (job, availability_zone) (russet_zone_masters)
+          >= on (job) group_left max by (job) (redis_cluster_size) / 2
+          and on (job)
+          ceil(max by (job) (redis_cluster_size) / count by (job) (sum by (job, availability_zone) (russet_zone_masters)))
+          < max by (job) (redis_cluster_size) / 2
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Zone {{ $labels.availability_zone }} has at least half of the masters of {{ $labels.job }}"
+          description: Its loss would stop the cluster. Run `russet cluster spread`.
       - alert: RussetReplicaDisconnected
         expr: redis_master_link_up == 0
         for: 5m

@@ -41,6 +41,7 @@ interface ServerState {
 interface NodeStatus {
   id: string;
   address: string;
+  zone: string | null;
   role: string;
   state: string;
   error: string | null;
@@ -68,7 +69,15 @@ interface Shard {
   nodes: NodeStatus[];
 }
 
+interface Survival {
+  loss: "host" | "zone";
+  verdict: "survives" | "exposed" | "unknown";
+  problems: string[];
+  remedy: string;
+}
+
 interface ClusterStatus {
+  survival: Survival[];
   uncovered_slots: number;
   shards: Shard[];
   migrations: { source_id: string; target_id: string; slots: string; state: string }[];

@@ -354,6 +354,18 @@ test("a restricted user sees only its keys", async () => {
   await logIn("default", "secret");
 });
 
+test("the topology shows each node's zone, and what the loss of a zone would stop", async () => {
+  const judgement = "li:has-text('Loss of a zone')";
+  await see("Set availability-zone on every node", judgement);
+  for (const [index, node] of nodes.entries()) await node.cli(`CONFIG SET availability-zone zone-${index}`);
+  await see("survives", judgement);
+  await see("zone-4", `tr:has-text('${nodes[4].address}')`);
+  for (const node of nodes.slice(0, 2)) await node.cli("CONFIG SET availability-zone", "<b>west</b>");
+  await see('losing zone "<b>west</b>" stops the cluster', judgement);
+  await see("russet cluster spread", judgement);
+  for (const node of nodes) await node.cli("CONFIG SET availability-zone", "");
+});
+
 test("the topology shows a running migration, and the failover of a killed master", async () => {
   await cli("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
   await cli(`CLUSTER MIGRATESLOTS SLOTSRANGE 0 99 NODE ${await nodes[1].cli("CLUSTER MYID")}`);
@@ -415,7 +427,13 @@ test("a console that is opened after a master's crash", async (t) => {
     await page.goto(`${serving.url}/#/topology`);
     await see("Restart the node", ".findings");
     await see("Slot map");
-    assert.deepEqual(await page.locator("main h2").allInnerTexts(), ["Findings", "Slot map", "Shards", "Timeline"]);
+    assert.deepEqual(await page.locator("main h2").allInnerTexts(), [
+      "Findings",
+      "Slot map",
+      "Shards",
+      "Fault tolerance",
+      "Timeline",
+    ]);
   });
 
   await t.test("lists the dead master in its shard, and a new master in none", async () => {
@@ -426,7 +444,7 @@ test("a console that is opened after a master's crash", async (t) => {
     await see(added.address, "tr:has-text('No slots')");
     await see(successor.address, "tr:has-text('Shard 1')");
     const nextRow = await page.locator("tr:has-text('Shard 1') + tr td").allInnerTexts();
-    assert.deepEqual(nextRow.slice(0, 4), ["", crashed.address, "replaced", "unreachable"]);
+    assert.deepEqual(nextRow.slice(0, 5), ["", crashed.address, "–", "replaced", "unreachable"]);
   });
 
   await t.test("lists the dead master apart if the user may not run CLUSTER SHARDS", async () => {

@@ -33,6 +33,50 @@ test("promtool accepts the rules", async () => {
   assert.match((await run(PROMTOOL, ["check", "rules", RULES])).stdout, /SUCCESS/);
 });
 
+test("the zone alert fires after 15 minutes, unless no better spread exists", async () => {
+  /** @type {[number[], boolean][]} The masters in each zone, and whether the alert fires. */
+  const cases = [
+    [[2, 1, 0], true],
+    [[3, 1, 1], true],
+    [[3, 2, 1], true],
+    [[2, 1, 1, 0], true],
+    [[1, 1, 1], false],
+    [[2, 2, 1], false],
+    [[2, 1, 1], false],
+    [[2, 1], false],
+    [[3], false],
+    [[1, 1, 0], false],
+  ];
+  const expr = 'count by (availability_zone) (ALERTS{alertname="RussetMastersCrowdedInZone",alertstate="firing"})';
+  const tests = cases.map(([counts, fires]) => ({
+    interval: "1m",
+    input_series: [
+      { series: 'redis_cluster_size{job="russet"}', values: `${counts.reduce((sum, count) => sum + count)}+0x20` },
+      ...counts.map((count, zone) => ({
+        series: `russet_zone_masters{job="russet",availability_zone="${zone}"}`,
+        values: `${count}+0x20`,
+      })),
+    ],
+    promql_expr_test: [
+      { expr, eval_time: "14m", exp_samples: [] },
+      { expr, eval_time: "16m", exp_samples: fires ? [{ labels: '{availability_zone="0"}', value: 1 }] : [] },
+    ],
+  }));
+  const file = join(DIRECTORY, "zone-alert.json");
+  writeFileSync(file, JSON.stringify({ rule_files: [RULES], tests }));
+  assert.match((await run(PROMTOOL, ["test", "rules", file])).stdout, /SUCCESS/);
+});
+
+test("the zone alert counts the zones whose nodes may be masters", async () => {
+  const alert = 'ALERTS{alertname="RussetMastersCrowdedInZone",availability_zone="a"}';
+  await expectData("sum(up) == 6 and absent(russet_zone_masters)");
+  for (const [index, node] of nodes.entries()) await node.cli(`CONFIG SET availability-zone ${"aabbbc"[index]}`);
+  await expectData(alert);
+  await nodes[5].cli("CONFIG SET cluster-replica-no-failover yes");
+  await expectData(`absent(${alert})`);
+  await nodes[5].cli("CONFIG SET cluster-replica-no-failover no");
+});
+
 test("every dashboard query and every metric of the rules has data", async () => {
   const workload = async () => {
     for (const line of ["SET a text", "GET a", "GET b", "INCR a", "DEBUG SLEEP 0.01"]) await nodes[0].cli(line);

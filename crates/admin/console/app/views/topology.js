@@ -13,6 +13,8 @@ const TONES = {
   recovery: "good",
   active: "good",
   "in-sync": "good",
+  survives: "good",
+  unknown: "neutral",
   "shard-down": "critical",
   unreachable: "critical",
   "cluster-down": "critical",
@@ -37,10 +39,12 @@ const overload = ({ overloaded, overload_episodes: episodes }) => [
   Number(episodes) > 0 && h("span", "note", ` ${counted(Number(episodes), "overload")}`),
 ];
 
+/** Is the console not allowed to query this node? @param {NodeStatus} node */
+const isHidden = ({ error }) => error !== null && (!server.may_contact_peers || /WRONGPASS|NOPERM|NOAUTH/.test(error));
+
 /** A master that the console may not query is judged by its bus link. @param {Shard} shard */
 function isDown({ nodes: [master] }) {
-  if (master.error && (!server.may_contact_peers || /WRONGPASS|NOPERM|NOAUTH/.test(master.error)))
-    return server.members.some((member) => member.address === master.address && !member.is_linked);
+  if (isHidden(master)) return server.members.some((member) => member.address === master.address && !member.is_linked);
   return ["unreachable", "loading", "shard-down"].includes(master.state);
 }
 
@@ -65,7 +69,7 @@ export function topology(signal) {
 }
 
 async function cluster() {
-  const [{ shards: surveyed, migrations, uncovered_slots }, stats] = await Promise.all([
+  const [{ shards: surveyed, migrations, uncovered_slots, survival }, stats] = await Promise.all([
     request("GET cluster"),
     callAll(
       members().filter((member) => member.is_linked),
@@ -105,10 +109,11 @@ async function cluster() {
       "Shards",
       counted(all.length, "node"),
       table(
-        ["Shard", "Node", "Role", "State", ">Keys", ">Data", ">Requests/s", ">Lag", "Version"],
+        ["Shard", "Node", "Zone", "Role", "State", ">Keys", ">Data", ">Requests/s", ">Lag", "Version"],
         shards.flatMap((shard, index) => shardRows(shard, index, overloads)),
       ),
     ),
+    survivalCard(survival, all),
     syncCard(shards.map(({ nodes }) => nodes[0])),
   ];
 }
@@ -143,6 +148,26 @@ async function nodeIdsByShard() {
     const nodes = list(entries[entries.indexOf("nodes") + 1]);
     return nodes.map((node) => Object.fromEntries(pairs(node)).id);
   });
+}
+
+/** @param {Survival[]} judgements @param {NodeStatus[]} nodes */
+function survivalCard(judgements, nodes) {
+  const items = judgements.map(({ loss, verdict, problems, remedy }) =>
+    h(
+      "li",
+      {},
+      h("p", {}, stateBadge(verdict), " ", h("strong", {}, `Loss of a ${loss}`)),
+      problems.map((problem) => h("p", {}, problem)),
+      remedy && h("p", "note", withCode(remedy.replaceAll("ADDR", server.members[0].address))),
+    ),
+  );
+  return card(
+    "Fault tolerance",
+    h("code", {}, "check --survive host,zone"),
+    nodes.some(isHidden)
+      ? h("p", "body note", "Unknown without access to every node.")
+      : h("ul", { className: "findings scroll", tabIndex: 0, ariaLabel: "Fault tolerance" }, items),
+  );
 }
 
 /** The in-sync sets, if synchronous replication is on. @param {Pick<NodeStatus, "address" | "sync_replication">[]} nodes */
@@ -223,6 +248,7 @@ function shardRows({ nodes, slot_count }, index, overloads) {
     node.error
       ? node.address
       : h("a", { href: `#/overview?${new URLSearchParams({ node: node.address })}`, title: node.id }, node.address),
+    h("span", "note", clip(node.zone ?? "–")),
     h("span", node.role === "master" ? "" : "note", node.role),
     h(
       "span",

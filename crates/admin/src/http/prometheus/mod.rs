@@ -57,6 +57,11 @@ impl Snapshot {
         if let Some(cluster) = &server.cluster {
             text += &cluster.info_text();
             text += &server.slot_moves.info_text();
+            // A replica that is never promoted does not make its zone a possible place for masters.
+            let is_voter = cluster.nodes().myself().is_voter();
+            if !server.config.availability_zone.is_empty() && (is_voter || !server.config.cluster_replica_no_failover) {
+                fields! { text; "zone_masters": u8::from(is_voter); }
+            }
             for result in ["success", "failed", "cancelled"] {
                 let count = server.slot_moves.ended_exports.get(result).unwrap_or(&0);
                 let _ = writeln!(text, "exports_{result}:count={count}");
@@ -149,6 +154,8 @@ fn write_instance(out: &mut Exposition, info: &Info<'_>) {
     ];
     out.family("redis_instance_info", Kind::Gauge, "The node's role and version, as labels.");
     out.sample("", &labels.map(|name| (name, info.text(name))), Some(1.0));
+    out.family("russet_zone_masters", Kind::Gauge, "1 for a master with slots, and 0 for a node that may become one.");
+    out.sample("", &[("availability_zone", info.text("availability_zone"))], number(info.text("zone_masters")));
     out.family("russet_tls_certificate_expiry_seconds", Kind::Gauge, "Time until a certificate expires.");
     for name in
         ["server", "client", "ca"].into_iter().filter(|name| info.text(&format!("tls_{name}_cert_serial")) != "none")
