@@ -46,6 +46,7 @@ from .commands import (
     timeseries,
     values,
     vectors,
+    zone_loss,
 )
 
 COMMANDS = {
@@ -90,6 +91,7 @@ COMMANDS = {
         timeseries,
         values,
         vectors,
+        zone_loss,
     )
 }
 

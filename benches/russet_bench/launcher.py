@@ -76,6 +76,7 @@ def launch(
     program: Program,
     options: Sequence[str] = (),
     *,
+    host: str = HOST,
     port: int = 0,
     pin: bool = False,
     prefix: Sequence[str] = (),
@@ -91,18 +92,18 @@ def launch(
     ) as directory:
         log = Path(directory, "log")
         command = [*prefix, *(pinned_to(SERVER_CORE) if pin else []), executable]
-        command += ["--bind", HOST, "--port", str(port), "--save", "", "--dir", directory, *options]
+        command += ["--bind", host, "--port", str(port), "--save", "", "--dir", directory, *options]
         with spawn(command, log, program.preload) as process:
 
             def is_ready() -> bool:
                 if process.poll() is not None:
                     raise BenchError(f"{program.name} exited during startup:\n{log.read_text(errors='replace')}")
-                with suppress(ConnectionError, ReplyError), connect(port) as probe:
+                with suppress(ConnectionError, ReplyError), connect(port, host) as probe:
                     return probe.call("PING") == b"PONG"
                 return False
 
             wait_until(f"{program.name} to start", is_ready)
-            with connect(port) as client:
+            with connect(port, host) as client:
                 yield Server(process, port, client, pin)
 
 
@@ -118,8 +119,8 @@ def spawn(
             process.kill()
 
 
-def connect(port: int) -> AbstractContextManager[Client]:
-    return closing(Client(port))
+def connect(port: int, host: str = HOST) -> AbstractContextManager[Client]:
+    return closing(Client(port, host=host))
 
 
 def free_port(port: int = 0) -> int:

@@ -44,6 +44,7 @@ DOCUMENTED = [
     "timeseries --binary p --module m --redis r --preload l --scale 0.5",
     "values --threads 2 --sizes 10,512 --scale 0.5 --program p",
     "vectors a=p --dims 8,16 --elements 99 --quantizations Q8 --port 0",
+    "zone-loss --binary p --valkey v --shards 3 6 --modes sync --logs d",
 ]
 
 
