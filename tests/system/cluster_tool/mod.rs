@@ -21,3 +21,4 @@ mod restore_prefix;
 mod restore_window;
 mod scale;
 mod settings;
+mod zones;
