@@ -42,9 +42,6 @@ pub(super) struct Options {
     /// start, and check waits for a healthy cluster
     #[arg(long, global = true, value_name = "SECONDS")]
     wait: Option<u32>,
-    /// The option of `cluster spread`, which `subcommands` declares.
-    #[arg(skip)]
-    pub(super) move_replicas: bool,
     #[command(flatten)]
     pub(super) connection: ConnectionOptions,
 }

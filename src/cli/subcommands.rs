@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand, arg, value_parser};
+use clap::{Command, CommandFactory, Parser, Subcommand, arg, value_parser};
 use futures_util::future::LocalBoxFuture;
 
 use super::output::{self, Outcome, PathContext};
@@ -39,7 +39,7 @@ enum Tool {
         options: Options,
     },
     /// Create, inspect, scale, back up and restore a cluster
-    #[command(arg_required_else_help = true, mut_subcommand("spread", with_move_replicas))]
+    #[command(arg_required_else_help = true)]
     Cluster {
         #[command(subcommand)]
         command: cluster::Command,
@@ -169,7 +169,7 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
     } else {
         local::separate_directives(arguments, Tool::command())
     };
-    parse_tool(arguments).map_err(|error| {
+    Tool::try_parse_from(arguments).map_err(|error| {
         if !error.use_stderr() {
             let _ = error.print();
             return 0;
@@ -183,21 +183,6 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
         output::note(secrets::redact(&message, &words).trim_end());
         usage_code
     })
-}
-
-fn parse_tool(arguments: Vec<OsString>) -> std::result::Result<Tool, clap::Error> {
-    let matches = Tool::command().try_get_matches_from(arguments)?;
-    let mut tool = Tool::from_arg_matches(&matches)?;
-    if let Tool::Cluster { options, .. } = &mut tool {
-        let spread = matches.subcommand_matches("cluster").and_then(|cluster| cluster.subcommand_matches("spread"));
-        options.move_replicas = spread.is_some_and(|spread| spread.get_flag("move-replicas"));
-    }
-    Ok(tool)
-}
-
-fn with_move_replicas(spread: Command) -> Command {
-    spread
-        .arg(arg!(--"move-replicas" "Also assign replicas to other masters, so that each shard spans zones and hosts"))
 }
 
 fn with_missing_option(error: Error) -> Error {

@@ -65,7 +65,7 @@ pub(super) enum Command {
     /// Promote a replica without losing writes
     Failover(failover::Arguments),
     /// Spread the masters evenly over zones and hosts, by graceful failovers
-    Spread(Seed),
+    Spread(spread::Arguments),
     /// Complete interrupted key-by-key migrations, and assign uncovered slots
     Fix(fix::Arguments),
     /// Run a command on every node
@@ -108,7 +108,7 @@ impl Command {
             Command::AddNode(arguments) => arguments.new.iter().chain([&arguments.seed.endpoint]).collect(),
             Command::Failover(arguments) => vec![&arguments.node],
             Command::Status(seed)
-            | Command::Spread(seed)
+            | Command::Spread(spread::Arguments { seed, .. })
             | Command::Check(check::Arguments { seed, .. })
             | Command::Misses(misses::Arguments { seed, .. })
             | Command::RemoveNode(remove_node::Arguments { seed, .. })
@@ -144,7 +144,7 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
         Command::RemoveNode(arguments) => Box::pin(remove_node::run(session, arguments)),
         Command::Rebalance(arguments) => Box::pin(rebalance::run(session, arguments)),
         Command::Failover(arguments) => Box::pin(failover::run(session, arguments)),
-        Command::Spread(seed) => Box::pin(spread::run(session, seed.address())),
+        Command::Spread(arguments) => Box::pin(spread::run(session, arguments)),
         Command::Fix(arguments) => Box::pin(fix::run(session, arguments)),
         Command::Call(arguments) => Box::pin(call::run(session, arguments)),
         Command::SetConfig(arguments) => Box::pin(set_config::run(session, arguments)),

@@ -6,9 +6,10 @@ mod inventory;
 mod move_plan;
 mod moves;
 
+use clap::Args;
+
 use super::failover::promote;
-use super::{join, placement};
-use crate::admin::address::Address;
+use super::{Seed, join, placement};
 use crate::admin::placement::Repair;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
@@ -16,8 +17,18 @@ use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
 use inventory::Inventory;
 
-pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
-    let may_move = session.options.move_replicas;
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    pub(super) seed: Seed,
+    /// Also assign replicas to other masters, so that each shard spans zones and hosts
+    #[arg(long)]
+    move_replicas: bool,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let seed = arguments.seed.address();
+    let may_move = arguments.move_replicas;
     let survey = if may_move { moves::wait_until_synced(session, seed).await? } else { session.survey(seed).await? };
     if let Some(master) = survey.owners().find(|master| master.error.is_some() || !master.migrations.is_empty()) {
         bail!("{} is unreachable or is migrating slots; see `russet cluster check {seed}`", master.address);
