@@ -36,6 +36,13 @@ spreadMasters: true
 # to `config`.
 failbackWindowSeconds: 300
 
+zones:
+  # Spread servers and sentinels over the machines' topology.kubernetes.io/zone, and make each server report its zone.
+  # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Zones" in docs/helm.md.
+  enabled: false
+  # DoNotSchedule leaves a pod pending if it would make the zones uneven. ScheduleAnyway only prefers even zones.
+  whenUnsatisfiable: DoNotSchedule
+
 proxy:
   # Adds the Service NAME-proxy, which presents a cluster as one standalone server to clients without cluster support.
   # A change of this value or the next causes a rolling restart.
@@ -151,7 +158,7 @@ serviceAccountName: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# Replaces the spread across machines. A missing labelSelector is filled in.
+# Replaces the spread across machines. A missing labelSelector is filled in. `zones` adds its constraint to this list.
 topologySpreadConstraints: []
 # These replace the defaults: user 1000, a read-only root and no capabilities. OpenShift assigns the user and the group
 # itself, and needs `podSecurityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }`.

@@ -137,8 +137,7 @@ template:
     terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 600 | int }}
     affinity: {{ toJson .affinity }}
     topologySpreadConstraints:
-      {{- $byHost := dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" }}
-      {{- range $values.topologySpreadConstraints | default (list $byHost) }}
+      {{- range include "russet.spreadConstraints" .root | fromJsonArray }}
       - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" (fromYaml $.selector))) | toJson }}
       {{- end }}
     {{- include "russet.pod" .root | nindent 4 }}

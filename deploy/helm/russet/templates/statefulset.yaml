@@ -1,6 +1,7 @@
 {{- $mode := include "russet.mode" . }}
 {{- if $mode }}
 {{- $joins := and (eq $mode "cluster") (ne .Values.autoJoin false) }}
+{{- $hasZones := include "russet.hasZones" . }}
 {{- $env := include "russet.env" (dict "root" . "domain" (include "russet.domain" .)) }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -28,21 +29,38 @@ spec:
             # The image's entry point passes this to the server. An older image would refuse the directive itself.
             - { name: RUSSET_CLUSTER_FAILBACK_WINDOW, value: {{ mul $window 1000 | quote }} }
             {{- end }}
+            {{- if $hasZones }}
+            # Kubernetes copies the label from the machine, so the pod needs no permission to read it there.
+            - name: POD_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
           {{- if eq $mode "sentinel" }}
-          command: [sh, /etc/russet/node/start-server]
+          command:
+            {{- if $hasZones }}
+            {{- include "russet.withZone" . | nindent 12 }}
+            {{- end }}
+            - sh
+            - /etc/russet/node/start-server
           lifecycle:
             preStop:
               exec:
                 command: [russet, pod, step-down, --config=/etc/russet/node/russet.conf, --wait=25]
           {{- else }}
+          {{- if $hasZones }}
+          command:
+            {{- include "russet.withZone" . | nindent 12 }}
+            - container-start
+          {{- end }}
           args:
             - /etc/russet/node/russet.conf
             {{- if eq $mode "cluster" }}
             - --cluster-announce-hostname
             - $(POD_HOST)
+            {{- if not $hasZones }}
             # Places a master and its replicas on different machines.
             - --availability-zone
             - $(NODE_NAME)
+            {{- end }}
             {{- end }}
           {{- end }}
           ports:
