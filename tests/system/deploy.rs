@@ -161,6 +161,99 @@ fn the_charts_cluster_spreads_its_masters_after_a_lost_volume() {
 }
 
 #[test]
+fn the_charts_backups_are_uploaded_once_and_restored_into_a_new_release() {
+    if has_tool("RUSSET_TEST_S3_TOOLS") {
+        operate_chart("object_storage");
+    }
+}
+
+#[test]
+fn the_charts_upload_needs_a_remote_and_a_secret_that_only_rclone_mounts() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let upload =
+        "backup.enabled=true,backup.upload.enabled=true,backup.upload.remote=a:b,backup.upload.existingSecret=c";
+    for invalid in ["remote=", "remote=bucket", r"remote=a\,secret_access_key=key:b", "existingSecret="] {
+        let output = helm("template", &format!("{upload},backup.upload.{invalid}")).output().expect("helm runs");
+        assert!(!output.status.success(), "{invalid}");
+    }
+    for values in ["backup.enabled=true", "backup.enabled=true,backup.upload=null"] {
+        assert!(!stdout_of(&mut helm("template", values)).contains("initContainers"), "{values}");
+    }
+    let render = |values: &str| stdout_of(&mut helm("template --show-only templates/backup.yaml", values));
+    let text = render(upload);
+    assert_eq!(text.matches("mountPath: /etc/russet/rclone").count(), 1);
+    assert_eq!(render(&format!("{upload},backup.upload.image=null")), text, "the default after --reuse-values");
+    let dir = private_dir("upload");
+    let files = [dir.join("backup.yaml")];
+    std::fs::write(&files[0], text).expect("the rendered chart");
+    check_schemas(&files, 3);
+    std::fs::remove_dir_all(&dir).expect("the directory is removed");
+}
+
+#[test]
+fn the_charts_cluster_is_placed_by_its_zones() {
+    operate_chart("cluster_zones");
+}
+
+#[test]
+fn the_charts_sentinel_group_reports_its_zones() {
+    operate_chart("sentinel_zones");
+}
+
+#[test]
+fn the_charts_zone_constraint_comes_beside_the_others() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let constraints = |values: &str| -> Vec<String> {
+        let describe = |line: &str| {
+            let constraint: Value = serde_json::from_str(line.trim_start_matches([' ', '-'])).expect("JSON");
+            let pods = &constraint["labelSelector"]["matchLabels"]["app.kubernetes.io/name"];
+            format!("{pods} {} {}", constraint["topologyKey"], constraint["whenUnsatisfiable"]).replace('"', "")
+        };
+        let text = stdout_of(&mut helm("template", values));
+        assert!(!text.contains("rbac.authorization"), "{values}");
+        text.lines().filter(|line| line.contains("topologyKey")).map(describe).collect()
+    };
+    let by_host = "russet kubernetes.io/hostname ScheduleAnyway";
+    let by_zone = "russet topology.kubernetes.io/zone DoNotSchedule";
+    assert_eq!(constraints("shards=3"), [by_host]);
+    assert_eq!(constraints("zones=null"), [by_host]);
+    assert_eq!(constraints("zones.enabled=true,zones.whenUnsatisfiable=null"), [by_host, by_zone]);
+    let relaxed = constraints("zones.enabled=true,zones.whenUnsatisfiable=ScheduleAnyway");
+    assert_eq!(relaxed, [by_host, "russet topology.kubernetes.io/zone ScheduleAnyway"]);
+
+    let group = constraints("zones.enabled=true,mode=sentinel");
+    assert_eq!(group[..2], [by_host, by_zone].map(|text| text.replace("russet", "russet-sentinel")));
+    assert_eq!(group[2..], [by_host, by_zone]);
+
+    let with_own = |key: &str| {
+        let own = "topologySpreadConstraints[0]";
+        constraints(&format!("zones.enabled=true,{own}.topologyKey={key},{own}.whenUnsatisfiable=DoNotSchedule"))
+    };
+    assert_eq!(with_own("rack"), ["russet rack DoNotSchedule", by_zone]);
+    assert_eq!(with_own("topology.kubernetes.io/zone"), [by_zone], "Kubernetes refuses a duplicate");
+}
+
+#[test]
+fn the_charts_notes_name_the_value_for_zones() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let notes = |values: &str| {
+        let text = stdout_of(&mut helm("install --dry-run=client russet", values));
+        text.split_once("\nNOTES:").expect("the notes").1.to_owned()
+    };
+    assert!(notes("shards=3").contains("zones.enabled is false"));
+    assert!(!notes("mode=standalone").contains("zone"));
+    assert!(!notes("zones.enabled=true").contains("WARNING"));
+    assert!(notes("zones.enabled=true,shards=4").contains("WARNING: Four shards"));
+    assert!(notes("zones.enabled=true,replicasPerShard=0").contains("WARNING: Without replicas"));
+}
+
+#[test]
 fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
@@ -173,12 +266,15 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
         "auth.users.app.rules=+get",
         "mode=sentinel,proxy.enabled=true",
         "proxy.service.type=Open",
+        "mode=standalone,zones.enabled=true",
+        "zones.whenUnsatisfiable=Never",
     ] {
         assert!(!helm("template", invalid).output().expect("helm runs").status.success(), "{invalid}");
     }
     let dir = private_dir("helm");
     let variants = [
-        "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b",
+        "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b,\
+         zones.enabled=true",
         "mode=sentinel,auth.users.a.password=b,auth.users.a.rules=+get,commonAnnotations.a=b,priorityClassName=high",
         "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1,backup.enabled=true",
         // The nulls are absent after `helm upgrade --reuse-values`.

@@ -116,10 +116,20 @@ backup:
   storageClass: ""
   # A PersistentVolumeClaim to use instead.
   existingClaim: ""
-  # A backup that takes longer is aborted, so that the next one can start.
+  # A Job that takes longer, with its upload and retries, is aborted. The next backup waits for it until then.
   timeoutSeconds: 21600
   # Replaces 100m of CPU and 256Mi of memory. The tool needs up to three times the memory of the largest key.
   resources: {}
+  upload:
+    # The CronJob also copies each backup to object storage with rclone. It never deletes or replaces an object.
+    enabled: false
+    # REMOTE:BUCKET or REMOTE:BUCKET/PATH. The release's backups go below it, under NAME.NAMESPACE.svc.
+    remote: ""
+    # A Secret whose key rclone.conf defines that remote, with its credentials.
+    existingSecret: ""
+    image: docker.io/rclone/rclone:1.73.3
+    # Replaces 100m of CPU and 512Mi of memory.
+    resources: {}
 
 networkPolicy:
   # Admit only the nodes to the bus port.

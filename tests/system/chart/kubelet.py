@@ -22,10 +22,20 @@ Resource = dict[str, Any]
 REPOSITORY = Path(__file__).resolve().parents[3]
 WORK = Path("/run/chart")
 HOSTS = WORK / "hosts"
+GATEWAY = "198.18.0.1"
+# The programs of the containers whose image is rclone's.
+RCLONE_IMAGE = WORK / "rclone-image"
+INIT_TIMEOUT_SECONDS = 240
 PATH = "/image:/usr/bin:/bin:/usr/sbin:/sbin"
 host_numbers = itertools.count(2)
 # The machines of pods, by the pods' names. Every other pod has a machine of its own.
 machines: dict[str, str] = {}
+# The zones of pods, by the pods' names. Every other pod lacks the label.
+pod_zones: dict[str, str] = {}
+
+
+class ContainerError(Exception):
+    """The argument is the name of an init container that failed."""
 
 
 def shell(script: str) -> None:
@@ -44,7 +54,7 @@ def set_up_machine(program: str) -> None:
         ip link set lo up
         ip link add pods type bridge
         ip link set pods address 02:00:00:00:00:01 up
-        ip addr add 198.18.0.1/24 dev pods""")
+        ip addr add {GATEWAY}/24 dev pods""")
     for source in (program, REPOSITORY / "deploy/packaging/container-start"):
         os.chmod(shutil.copy(source, WORK / "image"), 0o755)
 
@@ -77,6 +87,9 @@ class Pod:
             ip -n {self.space} addr add {self.ip}/24 dev eth0""")
         publish(self.host, self.ip)
         self.volumes = self.create_volumes()
+        for container in self.spec.get("initContainers", []):
+            if self.spawn(container, container["command"] + container.get("args", [])).wait(INIT_TIMEOUT_SECONDS):
+                raise ContainerError(container["name"])
         self.processes = [
             self.spawn(container, container.get("command", ["container-start"]) + container.get("args", []))
             for container in self.spec["containers"]
@@ -97,13 +110,27 @@ class Pod:
             if "configMap" in volume:
                 files = find(self.resources, "ConfigMap", volume["configMap"]["name"])["data"]
             elif "secret" in volume:
-                files = find(self.resources, "Secret", volume["secret"]["secretName"])["stringData"]
+                files = self.secret_files(volume["secret"])
             else:
                 continue
             paths[volume["name"]].chmod(0o755)
             for name, content in files.items():
                 (paths[volume["name"]] / name).write_text(content)
         return paths
+
+    def secret_files(self, source: Resource) -> dict[str, str]:
+        try:
+            return find(self.resources, "Secret", source["secretName"])["stringData"]
+        except StopIteration:
+            assert source.get("optional"), f"{self.name} would wait for the Secret {source['secretName']}"
+            return {}
+
+    def fields(self) -> dict[str, str]:
+        """The values of the downward API."""
+        labels = self.owner["spec"]["template"]["metadata"]["labels"]
+        labels = labels | {"topology.kubernetes.io/zone": pod_zones.get(self.name, "")}
+        fields = {"metadata.name": self.name, "spec.nodeName": machines.get(self.name, f"machine-{self.name}")}
+        return fields | {f"metadata.labels['{name}']": value for name, value in labels.items()}
 
     def spawn(self, container: Resource, command: list[str]) -> subprocess.Popen[bytes]:
         env = {"PATH": PATH}
@@ -113,11 +140,14 @@ class Pod:
 
         for source in container.get("envFrom", []):
             env |= find(self.resources, "ConfigMap", source["configMapRef"]["name"])["data"]
-        fields = {"metadata.name": self.name, "spec.nodeName": machines.get(self.name, f"machine-{self.name}")}
+        fields = self.fields()
         for variable in container.get("env", []):
             source = variable.get("valueFrom")
             env[variable["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else expand(variable["value"])
         mounts = {name: Path(name) for name in ("/usr", "/dev", "/proc")} | {"/image": WORK / "image"}
+        if "rclone" in container["image"]:
+            mounts["/image"] = RCLONE_IMAGE
+            command = ["PATH=/image", *command]
         mounts |= {mount["mountPath"]: self.volumes[mount["name"]] for mount in container["volumeMounts"]}
         root = self.dir / container["name"]
         if not root.exists():
@@ -129,7 +159,8 @@ class Pod:
             (root / "etc/nsswitch.conf").write_text("hosts: files\n")
         user = self.spec["securityContext"]["runAsUser"]
         script = "".join(f"mount --rbind {source} {root}{target}\n" for target, source in mounts.items())
-        script += f"exec chroot --userspec={user}:{user} {root} env -C /data {shlex.join(map(expand, command))}"
+        line = shlex.join(map(expand, command))
+        script += f"exec chroot --userspec={user}:{user} {root} /usr/bin/env -C /data {line}"
         with (WORK / f"{self.name}-{container['name']}.log").open("a") as log:
             words = ["ip", "netns", "exec", self.space, "sh", "-ec", script]
             return subprocess.Popen(words, env=env, stdout=log, stderr=log, start_new_session=True)

@@ -1,14 +1,15 @@
 """Operates the Helm chart through one scenario: scenarios.py PROGRAM SCENARIO. deploy.rs runs it."""
 
-import copy
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-from kubelet import WORK, Pod, find, machines, publish, set_up_machine
+from kubelet import WORK, find, machines, publish, set_up_machine
 from monitoring import has_result, start_prometheus
-from release import APPLICATION, TIMEOUT_SECONDS, HookError, Release, wait_until
+from object_storage import create_job, failed_container, local_backups, object_storage
+from release import APPLICATION, HookError, Release, wait_until
+from zones import cluster_zones, sentinel_zones
 
 TLS = {"existingSecret": "tls"}
 KEYS = [f"shop:{number}" for number in range(50)]
@@ -28,21 +29,19 @@ def back_up_and_restore(release: Release, endpoint: str) -> None:
     """Runs the CronJob twice, deletes all keys, and restores them. The Service leads to the pod `endpoint`."""
     release.upgrade(backup={"enabled": True, "keep": 1})
     publish("cache.default.svc", release.pods[endpoint].ip)
-    job = copy.deepcopy(find(release.resources, "CronJob", "cache-backup")["spec"]["jobTemplate"])
-
-    def run_job() -> None:
-        assert Pod(release.resources, job, "cache-backup").processes[0].wait(TIMEOUT_SECONDS) == 0
-
-    run_job()
-    run_job()
-    (backup,) = WORK.glob("claims/cache-backups/backup-*")
+    for _ in range(2):
+        job = create_job(release)
+        assert failed_container(release, job) is None
+    (backup,) = local_backups()
+    assert failed_container(release, job) is None
+    assert local_backups() == [backup], "a retry repeated the backup"
     masters = [client for client in map(release.admin, release.pods) if client.role()[0] == "master"]
     keys = [set(master.keys()) for master in masters]
     assert all(keys)
     for master in masters:
         master.flushall()
-    job["spec"]["template"]["spec"]["containers"][0]["env"].append({"name": "RESTORE", "value": backup.name})
-    run_job()
+    assert failed_container(release, create_job(release, RESTORE=backup, RESTORE_FROM="offsite:backups")) == "backup"
+    assert failed_container(release, create_job(release, RESTORE=backup)) is None
     assert [set(master.keys()) for master in masters] == keys
 
 
@@ -250,10 +249,12 @@ def spread() -> None:
     assert len(masters()) == 3
 
 
+SCENARIOS = standalone, sentinel, cluster, shrink, spread, object_storage, cluster_zones, sentinel_zones
+
 if __name__ == "__main__":
     set_up_machine(sys.argv[1])
     try:
-        {scenario.__name__: scenario for scenario in (standalone, sentinel, cluster, shrink, spread)}[sys.argv[2]]()
+        {scenario.__name__: scenario for scenario in SCENARIOS}[sys.argv[2]]()
     except Exception:
         for log in sorted(WORK.glob("*.log")):
             print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")

@@ -50,11 +50,7 @@ spec:
 {{- define "russet.container" -}}
 image: "{{ .Values.image.repository }}{{ if ne (toString .Values.image.tag) "" }}:{{ .Values.image.tag }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- with .Values.securityContext }}
-securityContext: {{ toJson . }}
-{{- else }}
-securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
-{{- end }}
+{{ include "russet.securityContext" . }}
 volumeMounts:
   - { name: node, mountPath: /etc/russet/node }
   - { name: secret, mountPath: /etc/russet/secret }
@@ -67,6 +63,14 @@ volumeMounts:
   {{- range .Values.extraVolumeMounts }}
   - {{ toJson . }}
   {{- end }}
+{{- end }}
+
+{{- define "russet.securityContext" -}}
+{{- with .Values.securityContext -}}
+securityContext: {{ toJson . }}
+{{- else -}}
+securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+{{- end }}
 {{- end }}
 
 {{/* Takes `root` and the pod's `domain`. The sizes come from the ConfigMap, so that scaling restarts no pod. */}}

@@ -1,4 +1,5 @@
 {{- $backup := .Values.backup | default dict }}
+{{- $upload := $backup.upload | default dict }}
 {{- $mode := include "russet.mode" . }}
 {{- if and $mode $backup.enabled }}
 {{- $name := include "russet.name" . }}
@@ -22,26 +23,33 @@ spec:
           {{- include "russet.pod" . | nindent 10 }}
             - name: backups
               persistentVolumeClaim: { claimName: {{ $backup.existingClaim | default (print $name "-backups") | quote }} }
+            {{- if $upload.enabled }}
+            - { name: run, emptyDir: {} }
+            - name: transfer-scripts
+              configMap: { name: {{ $name }}-transfer }
+            {{- $secret := required "backup.upload.enabled requires backup.upload.existingSecret" $upload.existingSecret }}
+            # A missing Secret fails the upload, but must not prevent the backup.
+            - name: rclone
+              secret: { secretName: {{ quote $secret }}, optional: true }
+            {{- end }}
           restartPolicy: Never
+          {{- if $upload.enabled }}
+          initContainers:
+            {{- include "russet.backupContainer" (dict "root" . "name" "backup" "step" "before-transfer") | nindent 12 }}
+            {{- include "russet.transferContainer" . | nindent 12 }}
           containers:
-            - name: backup
-              {{- include "russet.container" . | nindent 14 }}
-                - { name: backups, mountPath: /backups }
-              env:
-                - { name: SERVICE, value: "{{ $name }}.{{ .Release.Namespace }}.svc" }
-                - { name: KEEP, value: {{ $backup.keep | default 7 | int | quote }} }
-                {{- if eq $mode "sentinel" }}
-                - { name: MASTER_NAME, value: {{ quote .Values.sentinel.masterName }} }
-                {{- end }}
-                {{- range .Values.extraEnv }}
-                - {{ toJson . }}
-                {{- end }}
-              command:
-                - bash
-                - -c
-                - | {{- .Files.Get "files/backup" | trim | nindent 18 }}
-              {{- $requests := dict "cpu" "100m" "memory" "256Mi" }}
-              resources: {{ $backup.resources | default (dict "requests" $requests "limits" (pick $requests "memory")) | toJson }}
+            {{- include "russet.backupContainer" (dict "root" . "name" "finish" "step" "after-transfer") | nindent 12 }}
+          {{- else }}
+          containers:
+            {{- include "russet.backupContainer" (dict "root" . "name" "backup") | nindent 12 }}
+          {{- end }}
+{{- if $upload.enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "russet.metadata" (dict "root" . "suffix" "-transfer") | nindent 2 }}
+data: {{- (.Files.Glob "files/{bucket,transfer}").AsConfig | nindent 2 }}
+{{- end }}
 {{- if not $backup.existingClaim }}
 ---
 {{- $annotations := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
