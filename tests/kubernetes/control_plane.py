@@ -41,6 +41,8 @@ def start() -> None:
         "--service-account-key-file=api.crt",
         "--service-account-signing-key-file=api.key",
         "--kubelet-preferred-address-types=InternalIP",
+        # Copies a node's zone label to its pods. Kubernetes 1.35 does that by default.
+        "--feature-gates=PodTopologyLabelsAdmission=true",
     )
     wait_for("the API server", lambda: kubectl("get", "--raw=/readyz") == "ok")
     common = f"--kubeconfig={KUBECONFIG}", "--leader-elect=false", "--secure-port=0"

@@ -12,9 +12,23 @@ import full_cache
 import registry
 import scenarios
 import volumes
+import zones
 from nodes import NODES, build_slow_clock
 from release import Version, create_certificate
-from testbed import HERE, LOGS, REPOSITORY, RUN, create_network, is_ready, kubectl, resources, run, spawn, wait_for
+from testbed import (
+    HERE,
+    LOGS,
+    REPOSITORY,
+    RUN,
+    ZONE_LABEL,
+    create_network,
+    is_ready,
+    kubectl,
+    resources,
+    run,
+    spawn,
+    wait_for,
+)
 
 STEPS: dict[str, Callable[[Version], None]] = {
     "install": scenarios.install,
@@ -35,7 +49,13 @@ STEPS: dict[str, Callable[[Version], None]] = {
     "standalone": scenarios.standalone,
     "sentinel": scenarios.sentinel,
     "sentinel-upgrade": scenarios.sentinel_upgrade,
+    "zones": zones.install,
+    "lose-zone": zones.lose_zone,
+    "bucket": backups.bucket,
 }
+# These steps also take the previous version.
+UPGRADES: dict[str, Callable[[Version, Version], None]] = {"zones-upgrade": zones.upgrade, "upgrade": scenarios.upgrade}
+STEP_NAMES = [*UPGRADES, *STEPS]
 
 
 def main() -> None:
@@ -49,8 +69,8 @@ def main() -> None:
     try:
         for step in arguments.steps:
             print(step)
-            if step == "upgrade":
-                scenarios.upgrade(version, Version(export(arguments.previous_commit), arguments.previous.resolve()))
+            if step in UPGRADES:
+                UPGRADES[step](version, Version(export(arguments.previous_commit), arguments.previous.resolve()))
             else:
                 STEPS[step](version)
     except Exception:
@@ -66,16 +86,16 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--program", type=Path)
     parser.add_argument("--previous", type=Path)
     parser.add_argument("--previous-commit")
-    parser.add_argument("steps", nargs="*", metavar="STEP", default=["upgrade", *STEPS])
+    parser.add_argument("steps", nargs="*", metavar="STEP", default=STEP_NAMES)
     arguments = parser.parse_args()
     if not arguments.up:
-        if unknown := set(arguments.steps) - {"upgrade", *STEPS}:
-            parser.error(f"unknown step {unknown.pop()}; the steps are upgrade, {', '.join(STEPS)}")
+        if unknown := set(arguments.steps) - set(STEP_NAMES):
+            parser.error(f"unknown step {unknown.pop()}; the steps are {', '.join(STEP_NAMES)}")
         if not (arguments.program and arguments.program.is_file()):
             parser.error("--program must name a file")
         has_previous = arguments.previous and arguments.previous.is_file() and arguments.previous_commit
-        if "upgrade" in arguments.steps and not has_previous:
-            parser.error("the step upgrade needs the file --previous, and --previous-commit")
+        if UPGRADES.keys() & arguments.steps and not has_previous:
+            parser.error("an upgrade needs the file --previous, and --previous-commit")
     return arguments
 
 
@@ -98,6 +118,9 @@ def boot() -> None:
         spawn(daemon, sys.executable, "-B", HERE / f"{daemon}.py")
     NODES[0].route_services()
     wait_for("the nodes", lambda: sum(map(is_ready, resources("nodes"))) == len(NODES))
+    for node in NODES:
+        kubectl("label", "node", node.name, f"{ZONE_LABEL}={node.zone}")
+    volumes.create_zonal_class()
     print("The nodes are ready.")
 
 

@@ -61,6 +61,7 @@ class Node:
     name: str
     ip: str
     pod_network: str
+    zone: str
 
     def create(self) -> None:
         shell(f"""
@@ -130,4 +131,6 @@ def build_slow_clock() -> None:
     run("cc", "-O2", "-shared", "-fPIC", f"-DSLOWDOWN={SLOWDOWN}", "-o", "slow_clock.so", HERE / "slow_clock.c")
 
 
-NODES = [Node(f"node{number}", f"198.18.0.1{number}", f"198.19.{number}.0/24") for number in (1, 2, 3)]
+NODES = [
+    Node(f"node{number}", f"198.18.0.1{number}", f"198.19.{number}.0/24", f"zone-{number}") for number in (1, 2, 3)
+]

@@ -18,6 +18,13 @@ def build_pause_image() -> None:
     run(HERE / "build-container-image", IMAGES / "pause")
 
 
+def build_rclone_image() -> str:
+    """Returns the image's full name."""
+    if not (IMAGES / "rclone").exists():
+        run(HERE / "build-container-image", IMAGES / "rclone", "--rclone")
+    return f"{REPOSITORY_NAME}:rclone"
+
+
 def build_image(sources: Path, program: Path) -> str:
     """Returns the image's tag."""
     tag = "build-" + hashlib.sha256(program.read_bytes() + (sources / "Dockerfile").read_bytes()).hexdigest()[:12]

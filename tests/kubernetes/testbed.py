@@ -24,6 +24,7 @@ RUN, LOGS = STATE / "run", STATE / "logs"
 # The control plane, the registry and the clients have this address.
 GATEWAY = "198.18.0.1"
 POD_NETWORK, SERVICE_NETWORK = "198.19.0.0/17", "198.19.128.0/24"
+ZONE_LABEL = "topology.kubernetes.io/zone"
 TIMEOUT_SECONDS = 900
 # This many seconds of the host are one second in a guest; see slow_clock.c.
 SLOWDOWN = 3
