@@ -1,6 +1,7 @@
 //! A slot import while the replica that could replace its target is disconnected.
 
 use super::{beside_redis, disconnect_replica, reconnect_replica, start};
+use crate::server::free_port;
 use crate::six::RUSSET;
 
 #[test]
@@ -29,5 +30,12 @@ fn a_replica_that_cannot_be_elected_does_not_make_an_import_safe() {
         disconnect_replica(&mut six, bystander);
         six.move_slots((3300, 3300), 0, 1);
         assert_eq!(six.key_count_in(candidate, 3300), 1);
+
+        // As behind NAT, the replica's port is now not the one that the cluster knows.
+        six.let_go(bystander, &[1]);
+        six.ask::<()>(candidate, &format!("CONFIG SET replica-announce-port {}", free_port()));
+        disconnect_replica(&mut six, candidate);
+        reconnect_replica(&mut six, candidate);
+        six.move_slots((3301, 3301), 0, 1);
     });
 }

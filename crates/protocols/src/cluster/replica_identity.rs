@@ -43,10 +43,13 @@ impl Cluster {
             let has_same_source = bus_link.is_some_and(|link| link.peer_ip == replica.peer_ip);
             let has_ip = address.ip == replica.peer_ip || address.ip == replica.announced_ip;
             let has_port = address.port == replica.port || address.tls_port == replica.port;
-            if has_port && (has_ip || has_same_source) {
+            if !has_ip && !has_same_source {
+                continue;
+            }
+            if has_port {
                 exact.push(node);
-            } else if has_same_source && !has_ip {
-                // Behind NAT, a node announces another address and port than it uses.
+            } else if !node.process.status.is_from_russet() {
+                // Behind NAT, a node can announce different ports on the bus and to its master.
                 translated.push(node);
             }
         }
