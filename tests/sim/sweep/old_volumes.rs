@@ -7,7 +7,7 @@ use russet::base::slot::Slot;
 use russet::cluster::node::{MYSELF, Node};
 use russet::config::file::Role;
 
-use super::deployment::{ALWAYS, DETECTION_MS, Deployment, SYNCHRONOUS, Topology};
+use super::deployment::{ALWAYS, DETECTION_MS, Deployment, SYNCHRONOUS, TIMEOUT_MS, Topology};
 use super::{Case, Checked, run_cases};
 use crate::episodes::is_master;
 use crate::scene::serves;
@@ -252,6 +252,8 @@ fn fix(world: &mut World) -> Result<(), String> {
         expect_ok(world, master, &format!("CLUSTER SETSLOT {slot} NODE {}", myself(world, master).id))?;
     }
     ask(world, master, &["CLUSTER", "BUMPEPOCH"]);
+    // Only the regular heartbeats carry the new epoch.
+    world.run_for(TIMEOUT_MS);
     Ok(())
 }
 

@@ -34,7 +34,20 @@ impl Cluster {
         }
         self.state.is_ok = is_ok;
         log::notice(&format!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" }));
+        if !is_ok && has_majority {
+            self.warn_of_unassigned_slots();
+        }
         self.emit_event(Event::StateChanged { is_ok });
+    }
+
+    fn warn_of_unassigned_slots(&self) {
+        let assigned_count: usize = self.nodes.iter().map(|(_, node)| node.slot_count).sum();
+        if assigned_count < SLOTS {
+            log::warning(&format!(
+                "No master owns {} of the slots. If this persists, `russet cluster fix` assigns them",
+                SLOTS - assigned_count
+            ));
+        }
     }
 
     /// Is this a master that is still within `STARTUP_WAIT_US`? A confirmation ends that wait.
