@@ -40,6 +40,8 @@ struct Plan<'a> {
 struct Holder<'a> {
     node: &'a Node,
     slots: SlotSet,
+    /// Is the node about to be promoted, or has it been promoted without slots?
+    is_successor: bool,
 }
 
 struct Repair<'a> {
@@ -144,11 +146,14 @@ async fn find_holders<'a>(
     let uncovered = survey.uncovered_slots();
     let mut holders = Vec::new();
     for node in involved_masters(survey) {
-        holders.push(Holder { node, slots: slots_with_keys(session, &[node], affected).await? });
+        let slots = slots_with_keys(session, &[node], affected).await?;
+        let is_successor = node.member.slots.is_empty() && slots.iter().any(|slot| uncovered.has(slot));
+        holders.push(Holder { node, slots, is_successor });
     }
     for cycle in cycles {
         let nodes = [&[cycle.successor], cycle.others.as_slice()].concat();
-        holders.push(Holder { node: cycle.successor, slots: slots_with_keys(session, &nodes, &uncovered).await? });
+        let slots = slots_with_keys(session, &nodes, &uncovered).await?;
+        holders.push(Holder { node: cycle.successor, slots, is_successor: true });
     }
     let empty = holders.iter().fold(uncovered, |slots, holder| slots.without(&holder.slots));
     if empty.is_empty() {
@@ -176,10 +181,10 @@ async fn slots_with_keys(session: &Session<'_>, nodes: &[&Node], slots: &SlotSet
     Ok(slots.iter().filter(|slot| counts[slot.index()] > 0).collect())
 }
 
-/// Among the replicas to promote, the one with keys closest to this empty slot. No node remembers which slots their
+/// The successor with keys closest to this empty slot. No node remembers which slots the
 /// shards had, and this keeps the ranges together.
 fn nearest_successor<'a>(holders: &[Holder<'a>], slot: Slot) -> Option<&'a Node> {
-    let successors: Vec<&Holder<'a>> = holders.iter().filter(|holder| !holder.node.member.is_master()).collect();
+    let successors: Vec<&Holder<'a>> = holders.iter().filter(|holder| holder.is_successor).collect();
     // Shares suit better if a shard has no keys to go by.
     if successors.iter().any(|holder| holder.slots.is_empty()) {
         return None;

@@ -4,18 +4,20 @@
 use std::collections::BTreeMap;
 
 use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result};
+use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
+
+const CHOICE: &str = "To choose the master yourself, send it CLUSTER FAILOVER TAKEOVER, and repeat the command.";
 
 pub(super) struct Cycle<'a> {
     /// The node to promote.
     pub(super) successor: &'a Node,
-    /// The shard's other reachable nodes.
+    /// The shard's other nodes.
     pub(super) others: Vec<&'a Node>,
 }
 
-/// Finds all such shards. Fails if a node that may have acknowledged writes is unreachable.
+/// Finds all such shards. Fails unless it is clear which node has the newest data.
 pub(super) fn find(survey: &Survey) -> Result<Vec<Cycle<'_>>> {
     let mut shards: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
     for node in &survey.nodes {
@@ -25,18 +27,19 @@ pub(super) fn find(survey: &Survey) -> Result<Vec<Cycle<'_>>> {
     }
     let mut cycles = Vec::new();
     for mut nodes in shards.into_values() {
-        if nodes.iter().any(|node| node.sync_state().is_some()) {
-            let hint = "Start this node first: its shard has no master, and it may have acknowledged writes. If it is \
-                        lost, force a takeover as docs/durability.md describes, and repeat the command.";
-            for node in &nodes {
-                node.require_reachable().map_err(|error| error.with_hint(hint))?;
-            }
+        let hint = format!("Start this node first: its shard has no master, and it may have the newest data. {CHOICE}");
+        for node in &nodes {
+            node.require_reachable().map_err(|error| error.with_hint(&hint))?;
         }
-        nodes.retain(|node| node.error.is_none());
         nodes.sort_by_key(|node| (offset(node), node.info.key_count()));
-        if let Some(successor) = nodes.pop() {
-            cycles.push(Cycle { successor, others: nodes });
+        let Some(successor) = nodes.pop() else { continue };
+        // Offsets begin again when a shard restarts empty.
+        let is_rival =
+            |node: &&&Node| node.info.key_count() > successor.info.key_count() && !are_related(node, successor);
+        if let Some(rival) = nodes.iter().find(is_rival) {
+            bail!("either {} or {} may have the newest data of their shard. {CHOICE}", shown(successor), shown(rival));
         }
+        cycles.push(Cycle { successor, others: nodes });
     }
     Ok(cycles)
 }
@@ -53,14 +56,28 @@ fn offset(node: &Node) -> u64 {
     node.info.number("master_repl_offset")
 }
 
+/// Do the nodes share a replication ID, so that their offsets can be compared?
+fn are_related(one: &Node, other: &Node) -> bool {
+    const FIELDS: [&str; 2] = ["master_replid", "master_replid2"];
+    let other_ids = FIELDS.map(|field| other.info.text(field));
+    // An unused ID consists of zeros.
+    FIELDS.map(|field| one.info.text(field)).iter().any(|id| other_ids.contains(id) && !id.trim_matches('0').is_empty())
+}
+
+fn shown(node: &Node) -> String {
+    format!("{} ({}, offset {})", node.address, counted(node.info.key_count(), "key"), offset(node))
+}
+
 impl Cycle<'_> {
     pub(super) fn describe(&self) -> Vec<String> {
-        let shown = |node: &Node| {
-            format!("{} ({}, offset {})", node.address, counted(node.info.key_count(), "key"), offset(node))
-        };
         let mut steps = vec![format!("promote {}, whose shard has no master", shown(self.successor))];
         for node in &self.others {
             steps.push(format!("resync {} from {}", shown(node), self.successor.address));
+        }
+        if self.successor.sync_state().is_some() {
+            steps.push(
+                "warning: this is a forced takeover; acknowledged writes that the node lacks are lost".to_owned(),
+            );
         }
         steps
     }

@@ -102,6 +102,41 @@ fn fix_keeps_the_keys_of_nodes_that_replicate_each_other() {
 }
 
 #[test]
+fn fix_leaves_the_choice_to_the_operator_if_the_newest_node_is_unknown() {
+    let mut six = start(RUSSET, OPTIONS);
+    six.ask::<()>(0, &format!("SET b {}", "x".repeat(100_000)));
+    assert_eq!(six.ask::<u32>(0, "WAIT 1 0"), 1);
+    let copy = Snapshot::take(&mut six, 3);
+    // The shard restarts empty, so its new data have lower offsets than the copy.
+    for node in [3, 0] {
+        six.kill(node);
+        let _ = fs::remove_file(six.dir(node).join("dump.rdb"));
+    }
+    six.restart(0);
+    six.restart(3);
+    six.until("the shard serves", |six| serves(six, 0) && six.is_replica_in_step(3));
+    six.ask::<()>(0, "MSET b new {b}other new");
+    six.take_over(3, 0);
+    six.terminate(0);
+    six.kill(3);
+
+    copy.restore(&mut six);
+    six.until("the cluster is down", |six| six.cluster_info(1).contains("cluster_state:fail"));
+    let result = cluster_tool(&six, "fix", 1, "--yes");
+    assert!(result.contains("Start this node first"), "{result}");
+
+    six.restart(0);
+    six.until("the nodes meet", |six| [0, 3].iter().all(|node| log(six, *node).contains("each other")));
+    let result = cluster_tool(&six, "fix", 1, "--yes");
+    assert!(result.contains("may have the newest data of their shard"), "{result}");
+
+    six.ask::<()>(0, "CLUSTER FAILOVER TAKEOVER");
+    let result = cluster_tool(&six, "fix", 1, "--yes");
+    assert_eq!(redis_cli(&six, "GET b"), "new", "{result}");
+    assert!(six.ask::<String>(1, "CLUSTER NODES").contains(" 0-5460\n"));
+}
+
+#[test]
 fn fix_does_not_assign_a_slot_whose_keys_only_a_replica_has() {
     let mut six = start(RUSSET, OPTIONS);
     super::disconnect_replica(&mut six, 3);
