@@ -16,6 +16,7 @@ pub use crate::config::table::Settings;
 pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };
+pub use crate::resp::spelling::{TEMPLATE_HMSET, TEMPLATE_RESTORE, UNLINK_MOVED};
 pub use crate::storage::adoption::with_large_entry;
 pub use crate::storage::arena::{
     Advice, advance_decay, advise_data_arena, decay_idle_arenas, flush_thread_cache, keep_unused_pages, use_data_arena,
@@ -26,9 +27,7 @@ pub use crate::storage::loan::LentString;
 pub use crate::storage::prefetch::prefetch;
 pub use crate::storage::stream::lookup::EntryLookup;
 pub use crate::storage::stream::trimmed::Trimmed;
-pub use crate::storage::template::hint::{
-    TEMPLATE_HINT_FIELD, TEMPLATE_HMSET, TEMPLATE_RESTORE, TemplateHints, expect_templates,
-};
+pub use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};
 pub use crate::storage::template::sweep::free_unused_templates;
 pub use crate::types::bit_operation::combine_bits;
 pub use crate::types::geo_circle::Circle;

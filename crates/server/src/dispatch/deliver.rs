@@ -1,6 +1,8 @@
 //! Delivering the effects of a command: propagation, keyspace notifications, watchers, waiting clients, messages to
 //! other clients.
 
+use russet_core::internal::UNLINK_MOVED;
+
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
@@ -15,11 +17,6 @@ use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Se
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;
-
-/// The spelling of UNLINK that is propagated for a key whose slot has moved to another master. Any server executes it
-/// as a normal UNLINK; a Russet replica also omits the `del` notification. The replica cannot use its own view of the
-/// slot's owner for that, because the cluster bus and the replication stream are not ordered relative to each other.
-pub(crate) const UNLINK_MOVED: &[u8] = b"unLINK";
 
 /// Delivers everything that a command (or a slice of background work) left in the keyspace's queues.
 pub fn after_command(server: &mut Server) {

@@ -2,8 +2,8 @@
 //! in full, so other servers can ignore the hints.
 //!
 //! In an RDB file, a hint is an AUX field that precedes that hash. Its value is a list of `Shape::names_hash`, in
-//! hexadecimal and separated by spaces. Among commands, the hint is the case of the command's name. That passes through
-//! replicas, slot migrations and AOFs unchanged, and every server accepts it.
+//! hexadecimal and separated by spaces. Among commands, the hint is the case of the command's name
+//! (`resp/spelling.rs`).
 
 use std::collections::BTreeSet;
 
@@ -12,9 +12,6 @@ use crate::storage::EntryRef;
 
 /// The name of the AUX field.
 pub const TEMPLATE_HINT_FIELD: &[u8] = b"russet-templates";
-/// The spellings of the commands that create a hash with a sorted template.
-pub const TEMPLATE_HMSET: &[u8] = b"hMSET";
-pub const TEMPLATE_RESTORE: &[u8] = b"rESTORE";
 
 /// The templates for which one file has hints.
 #[derive(Default)]

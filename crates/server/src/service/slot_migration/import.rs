@@ -23,6 +23,8 @@
 //! `complete` also has the commit *epoch*, which numbers the turns that write and is unrelated to configuration epochs.
 //! A master is *fenced* while another node may hold its shard's in-sync record.
 
+use russet_core::internal::UNLINK_MOVED;
+
 use crate::base::commit::PropagationOffset;
 use crate::base::log;
 use crate::base::pinned::PinnedDatabases;
@@ -575,7 +577,7 @@ pub(crate) fn replay(
         return execute(server, index, number, id, argv);
     }
     // `UNLINK_MOVED` is UNLINK in a special letter case, which a master uses for the keys of slots that it has lost.
-    if argv.first() == Some(&deliver::UNLINK_MOVED) {
+    if argv.first() == Some(&UNLINK_MOVED) {
         // The key has moved to another node, so its deletion causes no keyspace notification.
         let earlier = server.keyspace.events.notifications.len();
         let result = call::replay(server, index, id, argv, &[]);
