@@ -147,6 +147,23 @@ fn a_repair_works_on_valkey_and_with_empty_masters() {
     }
 }
 
+/// Redis has no zones, so the layout is `aa bc ca` over hosts.
+#[test]
+fn a_repair_moves_no_redis_replica() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = Lab::new();
+    for (node, host) in (0..).zip([1, 1, 2, 3, 3, 1]) {
+        let host = format!("127.0.0.{host}");
+        let options = format!("--bind {host} --cluster-announce-ip {host} {NO_MIGRATION}");
+        lab.start(node, &redis, &options);
+    }
+    lab.ok("cluster create @0 127.0.0.2:@2 127.0.0.3:@4 --yes --wait 60");
+    for (replica, master) in [("@1", "@0"), ("127.0.0.3:@3", "127.0.0.2:@2"), ("@5", "127.0.0.3:@4")] {
+        lab.ok(&format!("cluster add-node @0 {replica} --replica-of {master} --yes --wait 60"));
+    }
+    lab.fails(REPAIR, "could be elected without that master's data");
+}
+
 #[test]
 fn a_safe_shard_keeps_its_replica_through_an_interrupted_repair() {
     let lab = cluster("aa bc ca", NO_MIGRATION);

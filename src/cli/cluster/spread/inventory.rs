@@ -55,6 +55,14 @@ impl<'a> Inventory<'a> {
         if limit(replica, "maxmemory") < limit(master, "maxmemory") {
             return Some(format!("it has less maxmemory than {relation} {}", master.address));
         }
+        if !is_own_master && may_be_elected_before_sync(replica) {
+            let (product, version) = replica.product();
+            return Some(format!(
+                "it runs {product} {version}; if {} failed during the sync, it could be elected without that \
+                 master's data. Add an empty node with `russet cluster add-node --replica-of` instead",
+                master.address
+            ));
+        }
         if !is_own_master && let Some(obstacle) = sync_obstacle(master, replica) {
             return Some(obstacle);
         }
@@ -62,6 +70,16 @@ impl<'a> Inventory<'a> {
         let users = &actual.as_ref().ok()?.users.0;
         let missing = expected.as_ref().ok()?.users.0.keys().find(|name| !users.contains_key(*name))?;
         Some(format!("it lacks the user {missing:?} of {relation} {}", master.address))
+    }
+}
+
+/// Could this replica win an election in a new shard before its first sync there? Redis does so even against a synced
+/// replica, which then discards the shard's data. Only Russet and Valkey 9 are known not to.
+fn may_be_elected_before_sync(replica: &Node) -> bool {
+    match replica.product() {
+        ("Russet", _) => false,
+        ("Valkey", version) => version.starts_with("7.") || version.starts_with("8."),
+        _ => true,
     }
 }
 
