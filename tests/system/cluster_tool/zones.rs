@@ -185,6 +185,25 @@ fn a_safe_shard_keeps_its_replica_through_an_interrupted_repair() {
 }
 
 #[test]
+fn a_repair_stops_after_a_failover_and_can_be_repeated() {
+    let lab = cluster("aa bc ca", NO_MIGRATION);
+    lab.fill(300, "value");
+    lab.call::<()>(2, "CONFIG SET repl-diskless-sync-delay 3600");
+    let tool = lab.tool(REPAIR).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the tool starts");
+    wait_until(|| layout(&lab) == "a bac ca");
+    // Node 3 is the replica that the tool would move next.
+    lab.ok("cluster failover @3 --yes");
+    let output = tool.wait_with_output().expect("a status");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("The repair is incomplete"), "{output:?}");
+    assert_eq!(layout(&lab), "a ca cab");
+    lab.call::<()>(2, "CONFIG SET repl-diskless-sync-delay 0");
+    assert_eq!(lab.json(REPAIR)["moved_replicas"], 1);
+    lab.ok(SURVIVES);
+    assert_eq!(lab.key_count(), 300);
+}
+
+#[test]
 fn a_repair_stops_if_replica_migration_is_turned_on_again() {
     let lab = cluster("aa bc ca", &format!("{NO_MIGRATION} --cluster-migration-barrier 9"));
     lab.call::<()>(2, "CONFIG SET repl-diskless-sync-delay 3600");

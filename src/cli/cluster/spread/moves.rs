@@ -28,7 +28,9 @@ pub(super) async fn apply<'a>(
             let survey = wait_for_layout(session, seed, &expected).await?;
             move_plan::check(&Inventory::take(&session.client, &survey).await, &expected, &moves[index..])?;
             note(&format!("Moving {replica} to {} ({} of {})", master.address, index + 1, moves.len()));
-            session.options.deadline().call(session, replica, &["CLUSTER", "REPLICATE", master.id()]).await?;
+            // A refusal is not retried: it can mean that a failover has outdated the checks above.
+            let mut connection = session.transfer_connection(replica).await?;
+            connection.call(&["CLUSTER", "REPLICATE", master.id()]).await?;
             expected.apply(step);
             wait_for_layout(session, seed, &expected).await
         };
