@@ -117,6 +117,19 @@ fn check_warns_of_a_fatal_loss_only_if_asked() {
 }
 
 #[test]
+fn only_a_repair_prefers_survival_to_the_first_even_spread() {
+    let lab = cluster("ac ac bc", "");
+    // As a replica, node 0 would be no candidate.
+    lab.call::<()>(0, "CONFIG SET cluster-replica-no-failover yes");
+    let promotion = |node| format!("promote 127.0.0.1:{}", lab.port(node));
+    let repair = lab.ok("cluster spread @0 --move-replicas --dry-run");
+    assert!(repair.contains(&promotion(3)), "{repair}");
+    let plain = lab.ok("cluster spread @0 --dry-run");
+    assert!(plain.contains(&promotion(1)), "{plain}");
+    assert!(plain.contains("does not survive the loss of a zone"), "{plain}");
+}
+
+#[test]
 fn a_repair_under_writes_needs_one_full_sync_per_exposed_shard() {
     for mode in ["no", "yes"] {
         let lab = cluster("aa bb cc", &format!("{NO_MIGRATION} --sync-replication {mode}"));

@@ -141,7 +141,7 @@ fn remedy(layout: &Layout<'_>, domain: Domain) -> String {
         format!("Use at least three {noun}s: with fewer, one always has half of the masters or more.")
     } else if !electable.can_keep_majority(domain) {
         format!("Four masters need four {noun}s. With three {noun}s, run three masters or at least five.")
-    } else if layout.with_failovers(&|_, _| true).survives(domain) {
+    } else if layout.with_even_masters(&|_, _| true).survives(domain) {
         "Run `russet cluster spread ADDR`.".to_owned()
     } else if layout.repair(&|_, _| true).result.survives(domain) {
         "Run `russet cluster spread ADDR --move-replicas`.".to_owned()

@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     } else {
         Repair {
             moves: Vec::new(),
-            result: layout.with_failovers(&|master, replica| inventory.is_fit(master, replica)),
+            result: layout.with_even_masters(&|master, replica| inventory.is_fit(master, replica)),
         }
     };
 

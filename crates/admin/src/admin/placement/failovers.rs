@@ -5,9 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Domain, Fitness, Layout, Server, Shard};
 
 impl<'a> Layout<'a> {
-    /// Spreads the masters evenly over the zones, and then over the hosts of each zone. It departs from that only for a
-    /// layout that survives more. The shards keep their order.
-    pub fn with_failovers(&self, is_fit: Fitness<'_>) -> Layout<'a> {
+    /// Spreads the masters evenly over the zones, and then over the hosts of each zone. The shards keep their order.
+    pub fn with_even_masters(&self, is_fit: Fitness<'_>) -> Layout<'a> {
+        let choices: Vec<Vec<Server<'a>>> = self.shards.iter().map(|shard| shard.choices(is_fit)).collect();
+        self.with_masters(&choices, Domain::Zone)
+    }
+
+    /// Like `with_even_masters`, but chooses other masters if the layout then survives more.
+    pub(super) fn with_failovers(&self, is_fit: Fitness<'_>) -> Layout<'a> {
         let mut choices: Vec<Vec<Server<'a>>> = self.shards.iter().map(|shard| shard.choices(is_fit)).collect();
         let mut best = self.with_masters(&choices, Domain::Zone);
         // A failover exposes a shard if the demoted master is needed as a candidate, but may not be elected.

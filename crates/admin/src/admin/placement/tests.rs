@@ -149,7 +149,7 @@ fn masters_are_spread_with_few_failovers() {
             .enumerate()
             .map(|(id, node)| Server { host: &node[..1], zone: &node[1..], ..server(id, 0, 0) })
             .collect();
-        let result = shaped(&servers, &vec![1; expected.len()]).with_failovers(&always_fit);
+        let result = shaped(&servers, &vec![1; expected.len()]).with_even_masters(&always_fit);
         assert_eq!(result.shards.iter().map(|shard| shard.master.host).collect::<String>(), expected);
     }
 }
