@@ -141,7 +141,8 @@ fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], argum
     if masters.len() < 3 {
         plan.push("warning: automatic failover needs at least three masters".to_owned());
     }
-    plan.extend(placement::warnings(&remaining_layout(survey, leaving, orphans), &Vec::from_iter(&survey.nodes)));
+    let remaining: Vec<&Node> = survey.nodes.iter().filter(|node| stays(node)).collect();
+    plan.extend(placement::warnings(&remaining_layout(survey, leaving, orphans), &remaining));
     plan
 }
 

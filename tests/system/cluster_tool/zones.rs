@@ -130,13 +130,21 @@ fn only_a_repair_prefers_survival_to_the_first_even_spread() {
 }
 
 #[test]
+fn spread_advises_restoring_an_unreachable_replica() {
+    let mut lab = cluster("ab bc ca", "");
+    lab.stop(1, Signal::KILL);
+    expect(&mut lab.tool("cluster spread @0 --yes"), 0, "First restore or remove");
+}
+
+#[test]
 fn a_repair_under_writes_needs_one_full_sync_per_exposed_shard() {
     for mode in ["no", "yes"] {
         let lab = cluster("aa bb cc", &format!("{NO_MIGRATION} --sync-replication {mode}"));
         lab.fill(300, &"v".repeat(10_000));
-        assert!(lab.ok("cluster spread @0 --yes").contains("--move-replicas"));
         let plan = lab.ok("cluster spread @0 --move-replicas --dry-run");
         assert_eq!(plan.matches("has no replica").count(), 1, "{plan}");
+        // The dry run has waited for the in-sync sets, on which this advice depends.
+        assert!(lab.ok("cluster spread @0 --yes").contains("--move-replicas"));
         assert_eq!(layout(&lab), "aa bb cc");
         let syncs_before = total(&lab, 6, "sync_full");
         let writes = Writes::start(&lab, "set:");

@@ -30,13 +30,7 @@ pub enum Verdict {
 impl Survival {
     /// Judges the cluster as it is now.
     pub fn of(survey: &Survey, domain: Domain) -> Survival {
-        let mut survival = Survival::of_layout(&survey.layout(), domain, &Vec::from_iter(&survey.nodes));
-        let settled = survey.settled_layout();
-        let is_degraded = survey.nodes.iter().any(|node| node.error.is_some()) || settled != survey.layout();
-        if is_degraded && survival.verdict == Verdict::Exposed {
-            survival.remedy = "First restore or remove the nodes that are unreachable or not in sync.".to_owned();
-        }
-        survival
+        Survival::of_layout(&survey.layout(), domain, &Vec::from_iter(&survey.nodes))
     }
 
     /// Judges a layout that consists of `nodes`.
@@ -54,6 +48,8 @@ impl Survival {
             (Verdict::Unknown, "Start or create the cluster first.".to_owned())
         } else if outages.is_empty() {
             (Verdict::Survives, String::new())
+        } else if is_degraded(layout, nodes) {
+            (Verdict::Exposed, "First restore or remove the nodes that are unreachable or not in sync.".to_owned())
         } else {
             (Verdict::Exposed, remedy(layout, domain))
         };
@@ -125,6 +121,14 @@ fn describe(layout: &Layout<'_>, domain: Domain, outage: &Outage<'_>, nodes: &[&
         effects.push(format!("leaves no replica that can replace {}", list(&masters, nodes)));
     }
     format!("{cause} {}", effects.join(" and "))
+}
+
+/// Is a node unreachable, or is a replica no candidate only because it is not in sync?
+fn is_degraded(layout: &Layout<'_>, nodes: &[&Node]) -> bool {
+    let ineligible: Vec<&str> =
+        layout.servers().filter(|server| !server.is_candidate).map(|server| server.id).collect();
+    let is_out_of_sync = |node: &Node| node.server().is_candidate && ineligible.contains(&node.id());
+    nodes.iter().any(|node| node.error.is_some() || is_out_of_sync(node))
 }
 
 /// The smallest kind of change after which the layout would survive.
