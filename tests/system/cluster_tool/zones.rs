@@ -305,6 +305,22 @@ fn joining_pods_choose_their_roles_together() {
 }
 
 #[test]
+fn a_joining_pod_stops_waiting_for_a_pod_that_never_starts() {
+    let mut lab = Lab::new();
+    for (node, zone) in (0..).zip("aba".chars()) {
+        let host = format!("127.0.0.1{node}");
+        let options = format!("--port @0 --bind {host} --cluster-announce-ip {host} --availability-zone {zone}");
+        lab.start(node, RUSSET, &options);
+        lab.ok(&format!("ping {host}:@0 --wait 60"));
+    }
+    lab.ok("cluster create 127.0.0.10:@0 127.0.0.11:@0 --yes --wait 60");
+    let line = "pod join --pods 127.0.0.1%:@0 --shards 2 --replicas 1 --yes --myself 127.0.0.12:@0";
+    let mut process = ServerProcess::spawn(lab.tool(line));
+    wait_until(|| process.has_exited());
+    expect(&mut lab.tool("cli 127.0.0.12:@0 INFO replication"), 0, "master_host:127.0.0.11");
+}
+
+#[test]
 fn valkey_glide_reads_from_the_replica_in_its_zone() {
     let lab = cluster("abc bca cb", NO_MIGRATION);
     let mut script = scripts::python("system/cluster_tool/zone_affinity.py", "RUSSET_TEST_FRAMEWORKS_PYTHON");
