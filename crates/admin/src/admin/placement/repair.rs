@@ -111,7 +111,8 @@ impl<'p, 'a> Planner<'p, 'a> {
         Planner { layout, is_fit, needs_repair: layout.shards.iter().map(needs_repair).collect() }
     }
 
-    /// The cheapest repair that respects `exclusion` where possible. None if that repair would harm a safe shard.
+    /// The cheapest repair that respects `exclusion` where possible. None if that repair would harm a safe shard, or
+    /// would move an unfit replica.
     fn plan(&self, exclusion: Option<Exclusion<'_>>) -> Option<Repair<'a>> {
         let seats = self.seats();
         let mut replicas = Vec::new();
@@ -127,6 +128,9 @@ impl<'p, 'a> Planner<'p, 'a> {
         for (row, seat) in assignment::solve(&costs).into_iter().zip(&seats) {
             let Some((replica, from)) = row.map(|row| replicas[row]) else { continue };
             if from != seat.shard {
+                if !(self.is_fit)(&self.layout.shards[seat.shard].master, &replica) {
+                    return None;
+                }
                 let step = Move { replica, from, to: seat.shard };
                 target.apply(&step);
                 moves.push(step);
@@ -155,7 +159,8 @@ impl<'p, 'a> Planner<'p, 'a> {
         let exposes_shard =
             seat.index == 0 && Domain::ALL.into_iter().any(|domain| !protects(domain) && !shard.is_exposed(domain));
         let is_unfit = is_move && !(self.is_fit)(&shard.master, replica);
-        // Leaving every replica in its shard breaks none of these rules, so the cheapest assignment breaks none.
+        // Leaving every replica in its shard breaks none of these rules, unless a shard needs one replica for the loss
+        // of its host and another for that of its zone. `plan` rejects a harmful assignment in that case.
         let broken_rules = Cost::from(exposes_shard) + Cost::from(is_unfit) - Cost::from(!seat.is_optional);
         let is_excluded = exclusion == Some(Exclusion { id: replica.id, shard: seat.shard });
         let [host_gain, zone_gain] = Domain::ALL.map(|domain| Cost::from(seat.index == 0 && protects(domain)));

@@ -299,6 +299,14 @@ fn a_repair_moves_only_fit_candidates() {
     assert!(moved(&|_, replica| replica.id != "1").is_empty());
 }
 
+/// In the first shard, one replica protects against the loss of the host, and another against that of the zone.
+#[test]
+fn a_repair_moves_no_unfit_replica_if_a_host_spans_zones() {
+    let servers = [server(0, 0, 0), server(1, 0, 1), server(2, 1, 0), server(3, 2, 2), server(4, 2, 2)];
+    let repair = shaped(&servers, &[2, 1]).repair(&|_, replica| replica.id != "4");
+    assert!(repair.moves.is_empty(), "{:?}", repair.moves);
+}
+
 #[test]
 fn three_hundred_nodes_are_placed_and_repaired() {
     let servers: Vec<_> = (0..300).map(|id| server(id, id / 2, id / 100)).collect();
