@@ -83,7 +83,7 @@ pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) 
         }
         "GET /api/state" => describe(&state, &session, user),
         "GET /api/help" => json(&help::commands(state.mode)),
-        "GET /api/cluster" => json(&Status::of(&survey(&state, &session).await?)),
+        "GET /api/cluster" => json(&status(survey(&state, &session).await?).await?),
         "GET /api/findings" => json(&check(&session.client, &survey(&state, &session).await?).await),
         "POST /api/permissions" => {
             let _permit = session.budget.running_batches.acquire().await;
@@ -163,4 +163,11 @@ async fn survey(state: &State, session: &Session) -> Result<Survey> {
         (Err(error), Some(peer)) if error.is_transient() => Ok(Survey::take(&session.client, &peer.address).await?),
         (result, _) => Ok(result?),
     }
+}
+
+/// The remedy for an exposed cluster takes a search that grows with the cube of its size. That runs on a blocking
+/// thread, because on the HTTP thread it would delay the health probes.
+async fn status(survey: Survey) -> Result<Status> {
+    let status = tokio::task::spawn_blocking(move || Status::of(&survey)).await;
+    status.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))
 }
