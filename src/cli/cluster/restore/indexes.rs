@@ -1,7 +1,8 @@
 //! Reads, drops and creates the definitions of the target's search indexes.
 
+use super::MARKER;
 use crate::admin::Result;
-use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::cli::session::Session;
 use crate::search::catalog::{self, Catalog, Change, Words};
@@ -45,13 +46,15 @@ pub(super) async fn drop_all(session: &Session<'_>, master: &Node, catalog: &Cat
     }
     let mut connection = session.client.connect(&master.address).await?;
     for definition in catalog.definitions() {
-        let name = &definition.schema.name;
-        match connection.call_bytes(&[b"FT.DROPINDEX", name]).await {
-            Err(error) if error.message.ends_with(&catalog::not_found(name).to_string()) => {}
-            result => drop(result?),
-        }
+        drop_if_exists(&mut connection, &definition.schema.name).await?;
     }
     Ok(())
+}
+
+/// Tests whether the user may run FT.DROPINDEX, with a name that no index has.
+pub(super) async fn probe_drop(session: &Session<'_>, master: &Node) -> Result<()> {
+    let mut connection = session.client.connect(&master.address).await?;
+    drop_if_exists(&mut connection, MARKER.as_bytes()).await
 }
 
 /// Creates the indexes on one master, which propagates the definitions to the others.
@@ -68,6 +71,13 @@ pub(super) async fn create_all(session: &Session<'_>, master: &Node, catalog: &C
         }
     }
     Ok(())
+}
+
+async fn drop_if_exists(connection: &mut Connection, name: &[u8]) -> Result<()> {
+    match connection.call_bytes(&[b"FT.DROPINDEX", name]).await {
+        Err(error) if error.message.ends_with(&catalog::not_found(name).to_string()) => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 fn unless_refused(reply: Result<Frame>) -> Result<Option<Frame>> {

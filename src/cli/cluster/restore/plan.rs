@@ -7,7 +7,7 @@ use super::marker::{Holder, Marker};
 use super::memory::{ExistingKeys, Forecast};
 use super::source::Source;
 use super::target::{REQUEST_LIMITS, Target};
-use super::{Arguments, MARKER, is_out_of_memory};
+use super::{Arguments, MARKER, indexes, is_out_of_memory};
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result, bail};
@@ -43,6 +43,9 @@ pub(super) async fn check(
     let marker = Marker::new(&session.client, target, source)?;
     let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
     let (holder, _) = try_join(marker.holder(), probes).await?;
+    if arguments.flush && !source.catalog.definitions().is_empty() {
+        indexes::probe_drop(session, target.marker_owner()?).await?;
+    }
     let mut steps = Vec::from_iter(check_existing_keys(target, holder, arguments)?);
     steps.extend(describe_source(target, source, arguments));
     if holder == Holder::AnotherRestore && !source.filter.selects_all() {
