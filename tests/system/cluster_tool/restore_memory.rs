@@ -297,7 +297,9 @@ fn an_evictable_key_that_exceeds_maxmemory_is_refused() {
 #[test]
 fn the_limit_of_the_process_counts_without_maxmemory() {
     let lab = source_and_target("--process-memory-limit 32mb");
-    fill_and_back_up(&lab, "call('SET', k, text(10000))", 40 << 20);
+    // These 26 MiB are below the server's own threshold of 28 MiB, but its resident memory would not be.
+    lab.call::<()>(SOURCE, "DEBUG POPULATE 2600 key 10000");
+    lab.ok(BACK_UP);
     lab.fails(&format!("{RESTORE} --dry-run"), "its process's memory limit");
 }
 

@@ -16,6 +16,9 @@ const RETAINED_BYTES: u64 = 256 << 10;
 /// The state of a cluster, which `used_memory_startup` omits.
 const CLUSTER_BYTES: u64 = 192 << 10;
 const BYTES_PER_NODE: u64 = 4 << 10;
+/// Resident memory that is not data: stacks and buffers, and `1 / RESIDENT_DIVISOR` for the allocator and huge pages.
+const RESIDENT_BYTES: u64 = 6 << 20;
+const RESIDENT_DIVISOR: u64 = 32;
 /// The largest window fills a link of 1.6 Gbit/s with a round trip of 40 ms.
 const WINDOW_BYTES_MAX: u64 = 8 << 20;
 const WINDOW_BYTES_MIN: u64 = 128 << 10;
@@ -119,10 +122,12 @@ impl<'a> Forecast<'a> {
 
     /// The most data that the server accepts within its process's limit, below which it keeps a margin.
     fn process_capacity(&self) -> u64 {
-        match self.master.info.number("process_memory_limit") {
-            0 => u64::MAX,
-            bytes => bytes.saturating_sub((bytes / 16).clamp(4 << 20, 512 << 20)),
+        let limit = self.master.info.number("process_memory_limit");
+        if limit == 0 {
+            return u64::MAX;
         }
+        let server_margin = (limit / 16).clamp(4 << 20, 512 << 20);
+        limit.saturating_sub(server_margin + RESIDENT_BYTES + limit / RESIDENT_DIVISOR)
     }
 
     fn describe_excess(&self) -> String {
