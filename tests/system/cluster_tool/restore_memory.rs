@@ -287,6 +287,27 @@ fn the_targets_own_settings_and_indexes_count() {
 }
 
 #[test]
+fn an_extrapolated_index_prevents_only_a_restore_that_deletes_keys() {
+    let lab = source_and_target("");
+    // Many indexes make each sample small.
+    for number in 0..63 {
+        lab.call::<()>(SOURCE, &format!("FT.CREATE unused{number} PREFIX 1 unused SCHEMA price NUMERIC"));
+    }
+    lab.call::<()>(SOURCE, "FT.CREATE tags SCHEMA tags TAG");
+    // Nearly all tags of the sample are new, but each tag recurs later.
+    let statements = "local tags = {} for i = 1, 100 do tags[i] = math.random(20000) end \
+                      call('HSET', k, 'tags', table.concat(tags, ','))";
+    let keys = fill(&lab, statements, 5 << 20);
+    let maxmemory = data_bytes(&lab, SOURCE) * 5 / 4;
+    lab.ok(BACK_UP);
+    assert!(!completes_or_is_refused(&lab, keys, maxmemory, "a target with keys"));
+
+    lab.call::<()>(TARGET, "FLUSHALL SYNC");
+    expect(&mut lab.tool(RESTORE), 0, "unless that prediction is too high");
+    assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys);
+}
+
+#[test]
 fn an_evictable_key_that_exceeds_maxmemory_is_refused() {
     let lab = source_and_target("--maxmemory-policy allkeys-lru");
     let keys = fill_and_back_up(&lab, "call('SET', k, text(6000000))", 10 << 20);

@@ -52,6 +52,9 @@ pub(super) struct Demand {
     pub(super) all_bytes: u64,
     /// With only the keys that the master cannot evict.
     pub(super) unevictable_bytes: u64,
+    /// The part of `unevictable_bytes` that is extrapolated from samples of indexes. It can be several times too high,
+    /// because later documents add fewer new words and tags.
+    pub(super) extrapolated_bytes: u64,
     /// The part of `all_bytes` that belongs to single keys, without shared tables and indexes.
     pub(super) key_bytes: u64,
 }
@@ -160,6 +163,7 @@ impl Meter {
         Demand {
             all_bytes: needed(&self.all),
             unevictable_bytes: needed(unevictable) + evictable_databases * BYTES_PER_DATABASE,
+            extrapolated_bytes: unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum(),
             key_bytes: self.all.key_bytes,
         }
     }
@@ -270,8 +274,12 @@ impl IndexSample {
     }
 
     fn predicted_bytes(&self) -> u64 {
+        self.size.bytes + self.extrapolated_bytes()
+    }
+
+    fn extrapolated_bytes(&self) -> u64 {
         let later_documents = (self.size.documents - self.half_size.documents).max(1);
         let bytes_per_document = self.size.bytes.saturating_sub(self.half_size.bytes).div_ceil(later_documents);
-        self.size.bytes + self.omitted_documents * bytes_per_document
+        self.omitted_documents * bytes_per_document
     }
 }

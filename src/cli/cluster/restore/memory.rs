@@ -26,7 +26,9 @@ const WINDOW_BYTES_MIN: u64 = 128 << 10;
 /// What happens to the keys that the target has before the restore.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum ExistingKeys {
-    /// They are flushed, or they are those of an interrupted attempt of this restore.
+    /// The restore deletes them, so a failure would lose data.
+    Flushed,
+    /// There are none, or they are those of an interrupted attempt of this restore.
     Replaced,
     Kept,
 }
@@ -38,6 +40,9 @@ pub(super) struct Forecast<'a> {
     all_bytes: u64,
     /// To complete the restore on an empty master that evicts whatever it can.
     unevictable_bytes: u64,
+    /// `unevictable_bytes` without the extrapolated part of the indexes.
+    measured_bytes: u64,
+    existing: ExistingKeys,
     keeps_keys: bool,
 }
 
@@ -58,17 +63,26 @@ impl<'a> Forecast<'a> {
         if keeps_keys {
             all_bytes = all_bytes.max(needed(info.data_memory(), demand.key_bytes));
         }
-        Forecast { master, all_bytes, unevictable_bytes: needed(empty_bytes, demand.unevictable_bytes), keeps_keys }
+        let unevictable_bytes = needed(empty_bytes, demand.unevictable_bytes);
+        let measured_bytes = needed(empty_bytes, demand.unevictable_bytes - demand.extrapolated_bytes);
+        Forecast { master, all_bytes, unevictable_bytes, measured_bytes, existing, keeps_keys }
     }
 
-    /// Fails if even eviction cannot make the restore fit.
+    /// Fails if even eviction cannot make the restore fit. A restore that may fit is refused only if it deletes keys.
     pub(super) fn require_completion(&self) -> Result<()> {
         if self.unevictable_bytes <= self.limit() {
+            return Ok(());
+        }
+        let may_fit = self.measured_bytes <= self.limit();
+        if may_fit && self.existing != ExistingKeys::Flushed {
             return Ok(());
         }
         let mut remedy = self.remedy(self.unevictable_bytes);
         if self.all_bytes > self.unevictable_bytes {
             remedy += &format!("; all keys need {}", HumanBytes(self.all_bytes));
+        }
+        if may_fit {
+            remedy += "; the search indexes may be smaller than predicted, so a target without keys is not refused";
         }
         bail!(
             "{} would need about {} for data that it cannot evict under {}, but {}; {remedy}",
@@ -89,6 +103,8 @@ impl<'a> Forecast<'a> {
     pub(super) fn warning(&self) -> Option<String> {
         let consequence = if self.keeps_keys {
             "unless enough keys are overwritten, it will evict keys, or stop the restore with OOM"
+        } else if self.unevictable_bytes > self.limit() {
+            "unless that prediction is too high, it will stop the restore with OOM"
         } else {
             "it will evict keys"
         };

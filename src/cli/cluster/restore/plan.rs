@@ -52,7 +52,13 @@ pub(super) async fn check(
         steps.push(format!("warning: another restore is running or was interrupted; its marker {MARKER} stays"));
     }
 
-    let existing = if arguments.merge { ExistingKeys::Kept } else { ExistingKeys::Replaced };
+    let existing = if arguments.merge {
+        ExistingKeys::Kept
+    } else if arguments.flush && target.key_count() > 0 {
+        ExistingKeys::Flushed
+    } else {
+        ExistingKeys::Replaced
+    };
     let mut window_bytes = Vec::new();
     let mut shortages = Vec::new();
     for ((master, config), demand) in target.survey.owners().zip(&target.configs).zip(&source.demands) {
@@ -77,7 +83,7 @@ pub(super) async fn check(
 
 /// Returns the step that deals with the target's keys, if it needs one.
 fn check_existing_keys(target: &Target, holder: Holder, arguments: &Arguments) -> Result<Option<String>> {
-    let count: u64 = target.survey.owners().map(|node| node.info.key_count()).sum();
+    let count = target.key_count();
     let keys = counted(count, "key");
     let noun = target.noun();
     if arguments.flush {

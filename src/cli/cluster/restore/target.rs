@@ -95,6 +95,10 @@ impl Target {
         marker_owner(&self.survey)
     }
 
+    pub(super) fn key_count(&self) -> u64 {
+        self.survey.owners().map(|node| node.info.key_count()).sum()
+    }
+
     /// The earliest Unix time among the masters' clocks.
     pub(super) fn now_ms(&self) -> i64 {
         let now_us = self.survey.owners().map(|node| node.info.number("server_time_usec")).min().unwrap_or(0);
