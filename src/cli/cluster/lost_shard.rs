@@ -83,8 +83,8 @@ pub(super) fn describe(lost: &[Node]) -> Vec<String> {
             counted(slots, "slot")
         ),
     };
-    let warning =
-        "warning: these nodes must be stopped, not just partitioned, and must never start with their old files";
+    let warning = "warning: these nodes must be stopped, not just partitioned, and must never start with their old files. \
+         If they only have new addresses, use CLUSTER MEET instead";
     lost.iter().map(step).chain(lost.first().map(|_| warning.to_owned())).collect()
 }
 

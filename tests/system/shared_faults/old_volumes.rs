@@ -90,6 +90,7 @@ fn fix_keeps_the_keys_of_nodes_that_replicate_each_other() {
 
     let findings = cluster_tool(&six, "check", 1, "--json");
     assert!(findings.contains("replicate each other") && findings.contains("russet cluster fix"), "{findings}");
+    assert!(!findings.contains("few-masters"), "{findings}");
     let plan = cluster_tool(&six, "fix", 1, "--dry-run");
     assert!(plan.contains(&format!("promote 127.0.0.1:{}", six.ports()[0])), "{plan}");
     assert!(!six.is_master(0));

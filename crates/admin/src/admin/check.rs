@@ -221,10 +221,15 @@ impl Checker<'_> {
         }
         let down: Vec<&Node> = survey.reachable().filter(|node| !node.is_cluster_up()).collect();
         if !down.is_empty() {
-            let remedy = "Every slot needs a running master, and every node must reach a majority of the masters.";
-            self.add(Critical, "cluster-down", format!("requests fail with CLUSTERDOWN on {}", list(&down)), remedy);
+            let mut remedy =
+                "Every slot needs a running master, and every node must reach a majority of the masters.".to_owned();
+            if survey.owners().any(|node| node.error.is_some()) {
+                remedy += " If the unreachable nodes run at new addresses, introduce them with CLUSTER MEET.";
+            }
+            self.add(Critical, "cluster-down", format!("requests fail with CLUSTERDOWN on {}", list(&down)), &remedy);
         }
-        if (1..3).contains(&survey.owners().count()) {
+        let lacks_master = survey.reachable().any(|node| old_files::mutual_replica(survey, node).is_some());
+        if (1..3).contains(&survey.owners().count()) && !lacks_master {
             let message = "automatic failover needs at least three masters".to_owned();
             self.add(Warning, "few-masters", message, "Add masters with `russet cluster add-node ADDR NEW`.");
         }
