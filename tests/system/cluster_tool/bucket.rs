@@ -164,6 +164,33 @@ fn a_damaged_local_backup_is_not_uploaded_and_blocks_no_other() {
 }
 
 #[test]
+fn a_manifest_that_omits_a_checksum_is_neither_uploaded_nor_downloaded() {
+    let Some(site) = Site::start() else { return };
+    let cluster = Lab::cluster(3, 0, "");
+    let result = cluster.json(&format!("cluster backup @0 {}/all --keep 9", site.lab.dir.display()));
+    let directory = result["directory"].as_str().expect("a directory");
+    let (_, name) = directory.rsplit_once('/').expect("an absolute path");
+    let manifest = format!("{directory}/manifest.json");
+    let intact = fs::read_to_string(&manifest).expect("the manifest");
+    let after_first_checksum = intact.find("\"source\"").expect("the first file's source");
+    let truncated = &intact[..after_first_checksum];
+    let misnamed = intact.replace("shard-002", "shard-0?2");
+
+    for damaged in [truncated, &misnamed] {
+        fs::write(&manifest, damaged).expect("the manifest is replaced");
+        expect(&mut site.upload(), 1, "manifest is truncated or invalid");
+        assert!(site.s3.objects(BUCKET).is_empty());
+    }
+
+    fs::write(&manifest, truncated).expect("the manifest is replaced");
+    site.s3.rclone(&["copy", directory, &format!("{REMOTE}/{name}")]);
+    expect(&mut site.upload(), 1, "manifest is truncated or invalid");
+    assert_eq!(site.list(), format!("{name} damaged\n"));
+    expect(&mut site.download(name), 1, "is damaged; download another backup");
+    assert!(!site.lab.dir.join("copy/manifest.json").exists());
+}
+
+#[test]
 fn bad_settings_and_unreachable_storage_fail_without_showing_credentials() {
     let Some(mut site) = Site::start() else { return };
     site.back_up("");
