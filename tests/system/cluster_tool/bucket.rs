@@ -161,6 +161,15 @@ fn a_damaged_local_backup_is_not_uploaded_and_blocks_no_other() {
     expect(&mut site.upload(), 1, &format!("{damaged} is damaged"));
     let expected = ["manifest.json", SHARD_FILE, "schedule.json"].map(|file| format!("{intact}/{file}"));
     assert_eq!(site.s3.objects(REMOTE), expected);
+
+    let all = site.lab.dir.join("all");
+    fs::write(all.join(&damaged).join("schedule.json"), "").expect("the label is truncated");
+    expect(&mut site.upload(), 0, "schedule.json is truncated");
+
+    // Two copies that lack the same file are equal, but are no backup.
+    fs::remove_file(all.join(&intact).join(SHARD_FILE)).expect("the file is removed");
+    site.s3.rclone(&["deletefile", &format!("{REMOTE}/{intact}/{SHARD_FILE}")]);
+    expect(&mut site.upload(), 1, &format!("{intact} is damaged"));
 }
 
 #[test]
