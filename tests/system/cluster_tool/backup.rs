@@ -234,6 +234,28 @@ fn a_missing_permission_stops_a_restore_before_it_deletes_keys() {
 }
 
 #[test]
+fn a_flush_requires_key_patterns_that_cover_the_backup() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.call::<()>(0, "DEBUG POPULATE 600 {b}shop");
+    lab.call::<()>(0, "SET {b}blog old");
+    lab.ok("cluster backup @0 backup");
+    lab.call::<()>(0, "SET {b}blog new");
+    lab.ok("cluster call @0 ACL SETUSER operator on nopass +@all ~*russet:restore-in-progress ~{b}shop* %R~*");
+    let restore = "cluster restore @0 backup --user operator --flush";
+    for option in ["--yes", "--dry-run"] {
+        lab.fails(&format!("{restore} {option}"), "may not write the key \"{b}blog\"");
+        assert_eq!(lab.key_count(), 601);
+        assert_eq!(lab.call::<String>(0, "GET {b}blog"), "new");
+    }
+
+    // Only the key's own master must permit it.
+    lab.call::<()>(0, "ACL SETUSER operator ~{b}blog");
+    lab.ok(&format!("{restore} --yes"));
+    assert_eq!(lab.key_count(), 601);
+    assert_eq!(lab.call::<String>(0, "GET {b}blog"), "old");
+}
+
+#[test]
 fn a_replica_that_lacks_a_feature_stops_a_restore_before_it_deletes_keys() {
     let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
     let mut lab = Lab::new();

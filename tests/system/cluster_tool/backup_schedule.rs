@@ -143,8 +143,9 @@ fn an_incomplete_restore_displaces_no_backup() {
     let lab = Lab::cluster(3, 0, "");
     lab.fill(100, "value");
     let complete = back_up(&lab, "all --keep 1");
-    let restore = format!("cluster restore @0 {} --flush --yes", complete.display());
-    // This pattern admits the tool's own keys, so the restore fails only after the flush.
+    let restore = format!("cluster restore @0 {} --yes", complete.display());
+    lab.ok("cluster call @0 FLUSHALL SYNC --yes");
+    // This pattern admits the tool's own keys, so the restore fails only after it has set its marker.
     lab.call::<()>(2, "ACL SETUSER default resetkeys ~*russet:restore-in-progress");
     lab.fails(&restore, "NOPERM");
     assert!(lab.key_count() < 100);

@@ -5,6 +5,7 @@ mod demand;
 mod indexes;
 mod marker;
 mod memory;
+mod permissions;
 mod plan;
 mod source;
 mod target;
@@ -70,6 +71,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let planned = Target::survey(session, seed).await?;
     let mut source = Source::verify(arguments, &planned).map_err(unchanged)?;
     let plan = plan::check(session, &planned, &source, arguments).await.map_err(unchanged)?;
+    if arguments.flush {
+        permissions::check_keys(session, &planned, &source).await.map_err(unchanged)?;
+    }
     if let Some(dry_run) = session.options.confirm(&plan.steps)? {
         return Ok(dry_run);
     }
