@@ -291,6 +291,9 @@ fn one_server_is_restored_with_the_indexes_of_its_backup() {
     }
     lab.call::<()>(0, "ACL SETUSER operator on nopass ~* +@all -ft.dropindex");
     lab.fails("cluster restore @0 backup --flush --yes --user operator", "Nothing was written");
+    // These patterns cover the keys, but not the index, which has no prefix.
+    lab.call::<()>(0, "ACL SETUSER operator +@all resetkeys ~*russet:restore-in-progress ~book ~other");
+    lab.fails("cluster restore @0 backup --flush --yes --user operator", "Nothing was written");
     lab.fails("cluster restore @0 backup --yes", "the server has 3 keys");
     lab.ok("cluster restore @0 backup --flush --yes");
     assert_eq!(run("KEYS *") + &run("-n 5 GET other"), "book\n1\n");

@@ -51,9 +51,19 @@ pub(super) async fn drop_all(session: &Session<'_>, master: &Node, catalog: &Cat
     Ok(())
 }
 
-/// Tests whether the user may run FT.DROPINDEX, with a name that no index has.
-pub(super) async fn probe_drop(session: &Session<'_>, master: &Node) -> Result<()> {
+/// Tests whether the user may drop the indexes that the restored files define.
+pub(super) async fn probe_drop(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
     let mut connection = session.client.connect(&master.address).await?;
+    // Like FT.DROPINDEX, FT.INFO requires key patterns that cover the index's prefixes.
+    for definition in catalog.definitions() {
+        let name: &[u8] = &definition.schema.name;
+        if let Err(error) = connection.call_bytes(&[b"FT.INFO", name]).await
+            && (error.is_connection_failure() || error.message.contains("permissions to query the index"))
+        {
+            return Err(error);
+        }
+    }
+    // No index has this name, so this tests only the permission for the command.
     drop_if_exists(&mut connection, MARKER.as_bytes()).await
 }
 

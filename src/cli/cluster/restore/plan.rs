@@ -44,7 +44,7 @@ pub(super) async fn check(
     let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
     let (holder, _) = try_join(marker.holder(), probes).await?;
     if arguments.flush && !source.catalog.definitions().is_empty() {
-        indexes::probe_drop(session, target.marker_owner()?).await?;
+        indexes::probe_drop(session, target.marker_owner()?, &source.catalog).await?;
     }
     let mut steps = Vec::from_iter(check_existing_keys(target, holder, arguments)?);
     steps.extend(describe_source(target, source, arguments));
