@@ -13,7 +13,7 @@ pub struct Survival {
     /// `host` or `zone`.
     pub loss: &'static str,
     pub verdict: Verdict,
-    /// What each loss would stop, and what is unknown.
+    /// Descriptions of each possible outage, and of missing information.
     pub problems: Vec<String>,
     /// Empty if the cluster survives. `ADDR` stands for the address of any node.
     pub remedy: String,

@@ -3,7 +3,7 @@
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags, NodeId};
 
-/// What a master knows about the other end of a replication link.
+/// The ID and addresses of the replica at the other end of a replication link.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaIdentity<'a> {
     /// Redis and Valkey send no node ID.

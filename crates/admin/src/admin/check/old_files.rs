@@ -1,4 +1,4 @@
-//! What a node has forgotten when it returns with an old copy of its directory: its promotion, or slots.
+//! Findings about a node that has returned with an old copy of its directory, and has forgotten its promotion or slots.
 
 use super::Checker;
 use super::Severity::{Critical, Warning};

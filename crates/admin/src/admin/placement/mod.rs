@@ -23,7 +23,7 @@ pub enum Domain {
     Zone,
 }
 
-/// What placement needs to know about a node.
+/// The properties of a node that placement depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Server<'a> {
     pub id: &'a str,
@@ -47,7 +47,7 @@ pub struct Layout<'a> {
     pub shards: Vec<Shard<'a>>,
 }
 
-/// What would stop if one host or zone were lost.
+/// The outage that the loss of one host or zone would cause.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outage<'a> {
     /// The name of the host or zone.

@@ -6,9 +6,9 @@ use super::{Domain, Layout, Server, Shard};
 /// Whether a new replica may pass over the shards that have the fewest replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Balance {
-    /// It never does.
+    /// A replica always joins a master with the fewest replicas.
     Strict,
-    /// It does if the layout survives only in that way.
+    /// A replica joins a master with more replicas if only that layout survives.
     UnlessFatal,
 }
 
