@@ -15,7 +15,7 @@ class MaintainerScripts(unittest.TestCase):
     def setUp(self) -> None:
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
-        for directory in "etc/russet", "run/systemd/system", "usr/sbin", "var/lib/dpkg", "var/lib/russet":
+        for directory in "etc/russet", "run/systemd/system", "usr/sbin", "var/lib/dpkg":
             (self.root / directory).mkdir(parents=True)
         for name in "russet.conf", "sentinel.conf":
             (self.root / "etc/russet" / name).touch()
@@ -51,3 +51,11 @@ class MaintainerScripts(unittest.TestCase):
         calls = self.run_script("postinst", "configure", "0.1.0")
         self.assertEqual([path for path in overridden if path in calls], [])
         self.assertIn(f"chmod 640 {self.root}/etc/russet/sentinel.conf\n", calls)
+
+    def test_a_new_data_directory_gets_its_override(self) -> None:
+        data = self.root / "var/lib/russet"
+        (self.root / "var/lib/dpkg/statoverride").write_text(f"#54321 root 770 {data}\n")
+        calls = self.run_script("postinst", "configure", "").splitlines()
+        self.assertTrue(data.is_dir())
+        changes = [call for call in calls if call.endswith(str(data))]
+        self.assertEqual(changes, [f"chown 54321:root {data}", f"chmod 770 {data}"])

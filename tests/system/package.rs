@@ -97,6 +97,7 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     let installed = folder.0.join("package");
     run(Command::new("dpkg-deb").arg("-x").arg(package).arg(&installed));
     check_installed(&installed);
+    assert!(!installed.join("var").exists(), "a removal would delete a link that replaces a directory of the package");
     let told = run(Command::new("dpkg-deb").args(["-f", package, "Package", "Version"]));
     assert_eq!(told, format!("Package: russet\nVersion: {}\n", env!("CARGO_PKG_VERSION").replace('-', "~")));
     for script in ["postinst", "prerm"] {
