@@ -10,6 +10,10 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 def installation_page(ref_type: str, ref_name: str) -> str:
+    return page("docs/install.md", ref_type, ref_name)
+
+
+def page(path: str, ref_type: str, ref_name: str) -> str:
     environment = {
         "PYTHONPATH": str(REPOSITORY / "scripts/ci"),
         "GITHUB_REF_TYPE": ref_type,
@@ -19,7 +23,7 @@ def installation_page(ref_type: str, ref_name: str) -> str:
     }
     with tempfile.TemporaryDirectory() as directory:
         subprocess.run([sys.executable, "-m", "artifacts.book", directory], env=environment, check=True)
-        return Path(directory, "docs/install.md").read_text(encoding="utf-8")
+        return Path(directory, path).read_text(encoding="utf-8")
 
 
 class Site(unittest.TestCase):
@@ -28,6 +32,9 @@ class Site(unittest.TestCase):
         self.assertIn(" ghcr.io/owner/cache:1.2.3-rc.1\n", first_section)
         downloads = "https://github.example/Owner/Cache/releases/download/v1.2.3-rc.1"
         self.assertIn(f"({downloads}/russet-1.2.3rc1-py3-none-manylinux_2_34_x86_64.whl)", first_section)
+
+    def test_the_charts_page_of_a_tag_names_the_published_chart(self) -> None:
+        self.assertIn("oci://ghcr.io/owner/cache/charts/russet --version 1.2.3", page("docs/helm.md", "tag", "v1.2.3"))
 
     def test_the_site_of_a_branch_links_to_no_download(self) -> None:
         self.assertNotIn("/releases/", installation_page("branch", "main"))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from .wheel import python_version
 
 # On the site of a tag, the text between these comments is replaced.
-PLACEHOLDER = re.compile(r"<!-- (downloads|release) -->\n.*?<!-- end -->\n", re.DOTALL)
+PLACEHOLDER = re.compile(r"<!-- (chart|downloads|release) -->\n.*?<!-- end -->\n", re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -31,9 +31,25 @@ class Release:
     def url(self) -> str:
         return f"{self.server}/{self.repository}"
 
+    @property
+    def image(self) -> str:
+        return f"ghcr.io/{self.repository.lower()}"
+
+    @property
+    def chart(self) -> str:
+        return f"oci://{self.image}/charts/russet --version {self.version}"
+
     def fill(self, page: str) -> str:
-        texts = {"downloads": self.downloads(), "release": self.summary()}
+        texts = {"chart": self.chart_note(), "downloads": self.downloads(), "release": self.summary()}
+        page = page.replace("--repo OWNER/REPO", f"--repo {self.repository}")
         return PLACEHOLDER.sub(lambda placeholder: texts[placeholder[1]], page)
+
+    def chart_note(self) -> str:
+        return (
+            "The examples use the chart of a checkout, with [an image of your own](install.md#containers)."
+            f" To use the published chart, replace `deploy/helm/russet` with `{self.chart}`, and omit"
+            " `image.repository`.\n"
+        )
 
     def summary(self) -> str:
         return (
@@ -43,7 +59,7 @@ class Release:
 
     def downloads(self) -> str:
         version = self.version
-        image = f"ghcr.io/{self.repository.lower()}"
+        image = self.image
         wheel = f"russet-{python_version(version)}-py3-none-manylinux_2_34_x86_64.whl"
         files = {
             "Debian, Ubuntu": f"russet_{version}_amd64.deb",
@@ -57,9 +73,10 @@ class Release:
             "",
             "```sh",
             f"docker run -p 127.0.0.1:6379:6379 {image}:{version}",
-            f"helm install cache oci://{image}/charts/russet --version {version}",
+            f"helm install russet {self.chart}",
             "```",
             "",
+            "The [chart](helm.md) generates a password.",
             f"The [drop-in image](drop-in-image.md) is `{image}:{version}-drop-in`.",
             "",
             "| download for x86-64 | file |",
