@@ -45,6 +45,16 @@ class MaintainerScripts(unittest.TestCase):
         calls = self.run_script("postinst", "configure", "0.1.0") + self.run_script("prerm", "remove")
         self.assertNotRegex(calls, "restart|stop|--now")
 
+    def test_a_path_that_root_cannot_change_does_not_fail_the_installation(self) -> None:
+        for name in "chmod", "chown":
+            with self.subTest(failing=name):
+                self.add_program(name, "exit 1")
+                self.assertIn("try-restart russet.service", self.run_script("postinst", "configure", "0.1.0"))
+
+    def test_an_unreachable_systemd_does_not_fail_the_installation(self) -> None:
+        self.add_program("systemctl", "exit 1")
+        self.assertIn("Start the server", self.run_script("postinst", "configure", ""))
+
     def test_an_overridden_path_keeps_its_owner_and_mode(self) -> None:
         overridden = [f"{self.root}/{path}\n" for path in ("etc/russet", "etc/russet/russet.conf")]
         (self.root / "var/lib/dpkg/statoverride").write_text("".join(f"root root 755 {path}" for path in overridden))
