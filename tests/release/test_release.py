@@ -91,6 +91,20 @@ class Artifacts(unittest.TestCase):
         run(*install, "--no-index", "--target", project / "with space", self.file(".whl"))
         self.assertRegex(run(project / "with space/russet/bin/redis-server", "--version"), "^Redis server v=")
 
+    def test_the_manuals_command_unpacks_the_tarball_through_links_to_directories(self) -> None:
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (root / "disk").mkdir()
+        (root / "etc").mkdir()
+        (root / "etc/russet").symlink_to("../disk")
+        [options] = re.findall(r"^tar -C / (.+) russet-", (REPOSITORY / "docs/install.md").read_text(), re.MULTILINE)
+        run("tar", "-C", root, *options.split(), self.file(".tar.gz"))
+        self.assertCountEqual(os.listdir(root / "disk"), ["russet.conf", "sentinel.conf"])
+
+    def test_the_copyright_file_refers_to_debians_common_licenses(self) -> None:
+        text = run("tar", "-xOf", self.file(".tar.gz"), "--wildcards", "*/copyright")
+        paths = re.findall(r"/usr/share/common-licenses/(\S*\w)", text)
+        self.assertEqual(paths, ["Apache-2.0", "GPL-2"])
+
     def test_the_rpm_protects_the_configuration(self) -> None:
         query = "[%{FILENAMES} %{FILEMODES:perms} %{FILEUSERNAME} %{FILEFLAGS:fflags}\n]"
         files = run("rpm", "-qp", "--queryformat", query, self.file(".rpm"))
