@@ -108,6 +108,7 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
 #[test]
 fn the_package_configures_without_its_configuration_file() {
     let folder = Folder::new("postinst");
+    std::fs::create_dir_all(folder.0.join("var/lib")).expect("a directory");
     let mut script = std::fs::read_to_string(format!("{ROOT}/deploy/packaging/postinst")).expect("the script");
     for dir in ["/etc/", "/var/", "/run/"] {
         script = script.replace(dir, &format!(".{dir}"));
@@ -116,6 +117,7 @@ fn the_package_configures_without_its_configuration_file() {
     let script = script.replace("russet:russet", "$(id -u)");
     let script = format!("groupadd() {{ :; }}\nuseradd() {{ :; }}\n{script}");
     run(Command::new("sh").args(["-c", &script, "postinst", "configure"]).current_dir(&folder.0));
+    assert!(folder.0.join("var/lib/russet").is_dir());
 }
 
 /// What the image's first process would execute for these arguments.
