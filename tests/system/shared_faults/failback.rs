@@ -64,28 +64,27 @@ fn each_host_has_its_master_after_all_hosts_have_stopped_one_after_another() {
     });
 }
 
+/// Redis is left out: it keeps the late master only if that boots before the others have agreed on its failure.
 #[test]
 fn each_host_has_its_master_after_the_hosts_have_booted_slowly() {
-    beside_redis(|program| {
-        let mut six = start(program, &["--appendonly", "no", "--save", "3600 1"]);
-        for host in [[0, 5], [1, 3], [2, 4]] {
-            for node in host {
-                six.signal(node, "TERM");
-            }
-            sleep(Duration::from_millis(1500));
+    let mut six = start(RUSSET, &["--appendonly", "no", "--save", "3600 1"]);
+    for host in [[0, 5], [1, 3], [2, 4]] {
+        for node in host {
+            six.signal(node, "TERM");
         }
-        for node in 0..6 {
-            six.await_exit(node);
+        sleep(Duration::from_millis(1500));
+    }
+    for node in 0..6 {
+        six.await_exit(node);
+    }
+    // The last host is late by more than the node timeout.
+    for (host, delay_s) in [([1, 3], 0), ([2, 4], 2), ([0, 5], 16)] {
+        sleep(Duration::from_secs(delay_s));
+        for node in host {
+            six.restart(node);
         }
-        // The last host is late by more than the node timeout.
-        for (host, delay_s) in [([1, 3], 0), ([2, 4], 2), ([0, 5], 16)] {
-            sleep(Duration::from_secs(delay_s));
-            for node in host {
-                six.restart(node);
-            }
-        }
-        six.until("the first masters serve", |six| (0..3).all(|node| serves(six, node)));
-    });
+    }
+    six.until("the first masters serve", |six| (0..3).all(|node| serves(six, node)));
 }
 
 #[test]
