@@ -16,6 +16,7 @@ use crate::wait::{TIMEOUT, wait_until};
 
 const DIGEST: &str = "? DBSIZE\n? DEBUG DIGEST";
 const SCHEDULED_BACKUP: &str = "cluster backup @0 backups --keep 2 --cluster-name shop";
+const PREFIX_RESTORE: &str = "cluster restore @0 backup --yes --merge --prefix shop:";
 
 #[test]
 fn every_rdb_version_loads() {
@@ -133,6 +134,53 @@ fn record_schedule(recorder: &mut Recorder) {
         recorder.run(0, &format!("SET key {value}"));
         run_tool(recorder, SCHEDULED_BACKUP);
     }
+    recorder.run(0, DIGEST);
+    recorder.lab.stop(0, Signal::TERM);
+}
+
+#[test]
+fn a_spared_backup_stays_until_its_keys_are_back() {
+    for mut lab in fixture::copies("spared-backup", record_spared_backup) {
+        let spared = dated_backups(&lab).remove(0);
+        fixture::start_and_verify(&mut lab);
+        assert_eq!(lab.json(&format!("{SCHEDULED_BACKUP} --run-id run-3"))["written"], false);
+        expect(&mut lab.tool(SCHEDULED_BACKUP), 0, "is spared: it has 100 keys");
+
+        lab.ok(&format!("cluster restore @0 backups/{spared} --flush --yes"));
+        lab.ok(SCHEDULED_BACKUP);
+        assert!(!dated_backups(&lab).contains(&spared));
+    }
+}
+
+/// The schedule has already deleted the first backup after the loss of keys.
+fn record_spared_backup(recorder: &mut Recorder) {
+    create(&mut recorder.lab, 0, &recorder.program, "");
+    for key_count in [100, 1, 2, 3] {
+        recorder.run(0, &format!("FLUSHALL; DEBUG POPULATE {key_count}"));
+        run_tool(recorder, &format!("{SCHEDULED_BACKUP} --run-id run-{key_count}"));
+    }
+    recorder.run(0, DIGEST);
+    recorder.lab.stop(0, Signal::TERM);
+}
+
+#[test]
+fn an_interrupted_restore_of_a_prefix_is_completed() {
+    for mut lab in fixture::copies("restore-marker", record_restore_marker) {
+        fixture::start_and_verify(&mut lab);
+        lab.fails(SCHEDULED_BACKUP, "a restore is running or was interrupted");
+        lab.ok(PREFIX_RESTORE);
+        assert_eq!(lab.call::<Vec<String>>(0, "KEYS *"), ["shop:1"]);
+    }
+}
+
+/// The restore's user may write the marker, but none of the backup's keys.
+fn record_restore_marker(recorder: &mut Recorder) {
+    create(&mut recorder.lab, 0, &recorder.program, "");
+    recorder.run(0, "MSET shop:1 a blog:1 b");
+    run_tool(recorder, "cluster backup @0 backup");
+    recorder.run(0, "FLUSHALL; ACL SETUSER limited on nopass +@all ~*russet:restore-in-progress");
+    let mut restore = released_tool(recorder, &format!("{PREFIX_RESTORE} --user limited"));
+    expect(&mut restore, 1, "The restore is incomplete");
     recorder.run(0, DIGEST);
     recorder.lab.stop(0, Signal::TERM);
 }
@@ -442,7 +490,13 @@ fn rewrite_aof(recorder: &mut Recorder, node: u16) {
 
 /// Runs a subcommand of the released binary.
 fn run_tool(recorder: &Recorder, line: &str) {
-    expect(Command::new(&recorder.program).args(recorder.lab.words(line)).current_dir(&recorder.lab.dir), 0, "");
+    expect(&mut released_tool(recorder, line), 0, "");
+}
+
+fn released_tool(recorder: &Recorder, line: &str) -> Command {
+    let mut command = Command::new(&recorder.program);
+    command.args(recorder.lab.words(line)).current_dir(&recorder.lab.dir);
+    command
 }
 
 fn read(lab: &Lab, file: &str) -> String {
