@@ -48,6 +48,10 @@ struct AppliedSlice {
 /// and closes a link that was killed, has ended, or needs a full sync.
 pub fn apply(server: &mut Server) {
     full_sync::load_if_written(server);
+    // Every turn of a master calls this function too.
+    if server.replication.master.is_none() {
+        return;
+    }
     let must_disconnect = handle_kill(&mut ReplicationContext::of(server));
     if must_disconnect {
         disconnect(server);
