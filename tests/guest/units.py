@@ -1,14 +1,17 @@
 """The Debian package and its systemd units, used as docs/install.md describes."""
 
+import re
 import unittest
 from pathlib import Path
 
 from machine import call, field, purge_package, run, unit_property, wait_for, wait_for_field
+from russet_bench.client import ReplyError
 
 SERVERS = {"russet": 6379, "russet@second": 6380}
 SENTINEL_PORT = 26379
 PORTS = {**SERVERS, "russet-sentinel": SENTINEL_PORT}
 UNITS = " ".join(PORTS)
+LATE_ADDRESS = "192.0.2.1"
 
 
 class Units(unittest.TestCase):
@@ -79,6 +82,43 @@ class Units(unittest.TestCase):
         call(6379, "FLUSHALL")
         run(f"russet cluster restore 127.0.0.1:6379 {backups}/backup-* --yes")
         self.assert_state_is_kept()
+
+    def test_another_data_directory_needs_the_manuals_override(self) -> None:
+        self.addCleanup(run, "systemctl stop russet; rm -rf /srv/russet")
+        run("install -d -o russet /srv/russet; echo 'dir /srv/russet' >>/etc/russet/russet.conf")
+        run("systemctl restart russet")
+        self.assertRaises(ReplyError, call, 6379, "SAVE")
+        # With save points, the server would refuse to shut down.
+        call(6379, "CONFIG", "SET", "save", "")
+
+        self.override_unit("Data on another disk")
+        run("systemctl restart russet")
+        call(6379, "SAVE")
+        self.assertTrue(Path("/srv/russet/dump.rdb").exists())
+
+    def test_the_manuals_override_waits_for_a_late_address(self) -> None:
+        self.override_unit("An address that appears late")
+        run(f"systemctl stop russet; echo 'bind 127.0.0.1 {LATE_ADDRESS}' >>/etc/russet/russet.conf")
+        run("systemctl start --no-block russet")
+        default_limit = int(unit_property("russet", "StartLimitBurst"))
+        wait_for("repeated starts", lambda: int(unit_property("russet", "NRestarts")) > default_limit)
+
+        # The guest has no `ip`. This setting lets `bind` succeed, as a new address would.
+        nonlocal_bind = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
+        self.addCleanup(nonlocal_bind.write_text, "0")
+        nonlocal_bind.write_text("1")
+        wait_for_field(6379, "loading", 0)
+        self.assert_state_is_kept()
+
+    def override_unit(self, heading: str) -> None:
+        """Applies the first example under a heading of docs/install.md to the unit `russet`."""
+        section = Path("docs/install.md").read_text().split(f"# {heading}\n")[1]
+        examples = re.findall(r"```ini\n(.*?)```", section, re.DOTALL)
+        self.addCleanup(run, "systemctl revert russet")
+        overrides = Path("/etc/systemd/system/russet.service.d")
+        overrides.mkdir()
+        (overrides / "override.conf").write_text(examples[0])
+        run("systemctl daemon-reload")
 
     def assert_state_is_kept(self) -> None:
         for port in SERVERS.values():
