@@ -1,6 +1,7 @@
 //! Source rules that the compiler does not enforce: the order of modules within a crate, where unsafe code, clocks and
 //! hash maps may appear, and the links of the documentation.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -371,15 +372,15 @@ fn the_directive_table_marks_exactly_the_unused_directives() {
             _ => readers += &joined(text),
         }
     }
-    let is_read = |directive: &Directive| {
-        let field = directive.name().replace('-', "_");
-        ["config.", "config().", "settings.", "settings()."].iter().any(|owner| {
-            readers.match_indices(&format!("{owner}{field}")).any(|(at, found)| {
-                let after = readers[at + found.len()..].chars().next();
-                !after.is_some_and(|c| c.is_alphanumeric() || c == '_')
-            })
-        })
-    };
+    let mut read_fields = BTreeSet::new();
+    for owner in ["config.", "config().", "settings.", "settings()."] {
+        for (offset, _) in readers.match_indices(owner) {
+            let rest = &readers[offset + owner.len()..];
+            let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
+            read_fields.insert(&rest[..end]);
+        }
+    }
+    let is_read = |directive: &Directive| read_fields.contains(directive.name().replace('-', "_").as_str());
     let is_marked =
         |directive: &Directive| [Flags::UNUSED, Flags::ABSENT].iter().any(|flag| directive.flags.contains(*flag));
     let wrong: Vec<&str> =
