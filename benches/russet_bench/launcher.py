@@ -86,7 +86,8 @@ def launch(
     executable = shutil.which(program.path) or shutil.which(os.path.abspath(program.path))
     if executable is None:
         raise BenchError(f"{program.path} is not an executable file")
-    port = free_port(port)
+    port = port or free_port()
+    _require_available(port)
     with tempfile.TemporaryDirectory(
         prefix="russet-bench-", dir=parent_directory, ignore_cleanup_errors=True
     ) as directory:
@@ -123,15 +124,27 @@ def connect(port: int, host: str = HOST) -> AbstractContextManager[Client]:
     return closing(Client(port, host=host))
 
 
-def free_port(port: int = 0) -> int:
-    """Picks a port, or checks the given one, so that a benchmark never writes to an unrelated server."""
+def free_port() -> int:
+    """Reserves a port for a server that has yet to start.
+
+    The port is left in TIME_WAIT, so the system assigns it to no other socket for a minute. A server can still listen
+    on it, because it sets SO_REUSEADDR.
+    """
+    with socket.create_server((HOST, 0)) as listener, socket.create_connection(listener.getsockname()):
+        accepted, _ = listener.accept()
+        # The side that closes first enters TIME_WAIT.
+        accepted.close()
+        return int(listener.getsockname()[1])
+
+
+def _require_available(port: int) -> None:
+    """Keeps a benchmark from writing to an unrelated server."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind((HOST, port))
         except (OSError, OverflowError) as error:
             raise BenchError(f"port {port} is not available: {error}") from error
-        return int(probe.getsockname()[1])
 
 
 def pinned_to(core: int) -> list[str]:

@@ -1,11 +1,12 @@
 import os
+import socket
 import subprocess
 import tempfile
 import unittest
 
 from russet_bench import ROOT, BenchError, probes
-from russet_bench.client import ReplyError
-from russet_bench.launcher import LoadError, Program, launch
+from russet_bench.client import HOST, ReplyError
+from russet_bench.launcher import LoadError, Program, free_port, launch
 from russet_bench.pinger import pinging
 
 RUSSET = Program("Russet", os.environ["RUSSET_TEST_BINARY"])
@@ -40,6 +41,13 @@ class ServerTest(unittest.TestCase):
             launch(RUSSET, port=first.port),
         ):
             self.fail("the server started")
+
+    def test_the_system_does_not_reassign_a_port_before_its_server_starts(self):
+        ports = {free_port() for _ in range(200)}
+        self.assertEqual(len(ports), 200)
+        for _ in range(2000):
+            with socket.create_server((HOST, 0)) as other_listener:
+                self.assertNotIn(other_listener.getsockname()[1], ports)
 
     def test_probes_observe_a_load(self):
         with launch(RUSSET) as server, pinging(server) as latency:

@@ -20,10 +20,11 @@ class Node:
         directory.mkdir()
         self.directory = directory
         self.is_russet = is_russet(program)
-        ports: set[int] = set()
-        while len(ports) < 5:
-            ports.add(free_port())
-        self.port, self.tls_port, self.proxy_port, self.http_port, bus_port = ports
+        self.port = free_port()
+        self.tls_port = free_port()
+        self.proxy_port = free_port()
+        self.http_port = free_port()
+        bus_port = free_port()
         self._program = program
         self._options = [*options, "--dir", str(directory)]
         self._options += ["--tls-port", str(self.tls_port), "--cluster-port", str(bus_port)]
