@@ -110,6 +110,15 @@ class Artifacts(unittest.TestCase):
         files = run("rpm", "-qp", "--queryformat", query, self.file(".rpm"))
         self.assertIn("/etc/russet/russet.conf -rw-r----- russet cn\n", files)
 
+    def test_the_debian_package_keeps_needrestart_from_restarting_instances(self) -> None:
+        root = Path(self.enterContext(tempfile.TemporaryDirectory())) / "package"
+        run("dpkg-deb", "--raw-extract", self.file(".deb"), root)
+        path = "etc/needrestart/conf.d/russet.conf"
+        self.assertIn(f"/{path}\n", (root / "DEBIAN/conffiles").read_text())
+        # The file is Perl, and maps the patterns of units to whether needrestart may restart them.
+        script = 'do $ARGV[0]; print join " ", %{$nrconf{override_rc}}'
+        self.assertEqual(run("perl", "-e", script, root / path), "(?^:^russet@) 0")
+
     def test_the_chart_names_the_published_image(self) -> None:
         images = re.findall(r'image: "(.*)"', run("helm", "template", self.file(".tgz")))
         self.assertEqual(set(images), {f"registry.example/owner/cache:{VERSION}"})
