@@ -152,7 +152,8 @@ serviceMonitor:
   # The labels by which your Prometheus selects monitors, such as `release: prometheus`.
   labels: {}
 
-# These cannot be changed later.
+# These cannot be changed later. Names are truncated to 50 characters, or to 43 in Sentinel mode. Set fullnameOverride if
+# two releases in a namespace would get the same name.
 nameOverride: ""
 fullnameOverride: ""
 
