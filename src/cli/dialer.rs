@@ -278,7 +278,10 @@ async fn log_in(connection: &mut Connection, user: &[u8], password: &[u8]) -> Re
             // Continue and authenticate by name, because a certificate may have logged the connection in as another
             // user.
             Err(error) if error.message.contains("without any password configured") => {}
-            Err(error) if error.message.contains("no password is set") => return Ok(()),
+            // The denial of protected mode contains these words too.
+            Err(error) if error.kind == ErrorKind::Reply && error.message.contains("no password is set") => {
+                return Ok(());
+            }
             Err(error) if error.message.ends_with("ERR invalid password") => {
                 return Err(Error { kind: ErrorKind::Denied, ..error });
             }

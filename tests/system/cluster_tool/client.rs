@@ -1,7 +1,7 @@
 //! `russet cli`, and URLs.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -206,6 +206,29 @@ fn the_default_user_logs_in_with_one_argument() {
     let lab = server("");
     assert_eq!(first_request(&lab, "ping {port} -a pw"), "*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n");
     lab.ok("ping @0 -a superfluous");
+}
+
+#[test]
+fn protected_mode_is_not_mistaken_for_a_superfluous_password() {
+    let lab = Lab::new();
+    let cases = [
+        ("-ERR Client sent AUTH, but no password is set\r\n", 0, "PONG"),
+        ("-DENIED Redis is running in protected mode because no password is set for the default user\r\n", 1, "DENIED"),
+    ];
+    for (auth_reply, code, text) in cases {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("its address");
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            for reply in [auth_reply, "+PONG\r\n"] {
+                if stream.read(&mut [0; 4096]).expect("a request") > 0 {
+                    stream.write_all(reply.as_bytes()).expect("the tool reads");
+                }
+            }
+        });
+        expect(&mut lab.tool(&format!("ping {address} -a pw")), code, text);
+        server.join().expect("the server's thread");
+    }
 }
 
 /// The first bytes that the tool sends to a new listener, whose port replaces `{port}` in the line.
