@@ -254,6 +254,19 @@ fn the_charts_notes_name_the_value_for_zones() {
 }
 
 #[test]
+fn the_charts_notes_warn_of_an_upload_without_backups() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let warns = |values: &str| stdout_of(&mut helm("install --dry-run=client russet", values)).contains("no backups");
+    let upload = "backup.upload.enabled=true,backup.upload.remote=a:b,backup.upload.existingSecret=c";
+    assert!(warns(upload));
+    assert!(!warns(&format!("{upload},backup.enabled=true")));
+    assert!(!warns("backup=null"));
+    assert!(!warns("backup.upload=null"));
+}
+
+#[test]
 fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
