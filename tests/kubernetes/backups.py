@@ -8,6 +8,7 @@ import object_storage
 import registry
 import release
 from manual import run_example
+from nodes import NODES
 from release import NAME, Access, Version
 from scenarios import operation, require_cluster
 from testbed import TIMEOUT_SECONDS, kubectl, resources, wait_for
@@ -58,15 +59,23 @@ def bucket(version: Version) -> None:
         f"backup.upload.image={registry.build_rclone_image()}",
     ]
     release.upgrade(version, *settings)
+    set_clocks()
     name = upload_by_retry()
     assert f"{name} keys=" in run_example("files/bucket list", {"NAMESPACE": "default"})
     print(f"    a retry uploaded {name}, and wrote no other backup")
 
     release.install(version, "mode=standalone", *settings)
+    set_clocks()
     run_example("RESTORE_FROM=", {EXAMPLE_BACKUP: name, "NAMESPACE": "default"})
     with closing(Router(Access())) as server:
         assert server.read_all(keys) == {key: key.encode() for key in keys}
     print("    restored it into a new release")
+
+
+def set_clocks() -> None:
+    """S3 refuses a request whose signature is 15 minutes old, and the guests' clocks fall behind by more."""
+    for node in NODES:
+        node.set_clock()
 
 
 def upload_by_retry() -> str:

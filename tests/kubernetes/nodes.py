@@ -2,7 +2,10 @@
 
 import json
 import os
+import re
 import signal
+import socket
+import time
 from dataclasses import dataclass
 
 import registry
@@ -121,6 +124,16 @@ class Node:
 
     def kill(self) -> None:
         os.kill(int((RUN / f"{self.name}.pid").read_text()), signal.SIGKILL)
+
+    def set_clock(self) -> None:
+        """Sets the guest's slow clock to the host's time."""
+        with socket.socket(socket.AF_UNIX) as console:
+            console.settimeout(60)
+            console.connect(str(RUN / f"{self.name}.shell"))
+            # The terminal echoes the command, which must therefore differ from its output.
+            console.sendall(f"date --set=@{time.time():.0f} +clock-%s\n".encode())
+            with console.makefile(errors="replace") as output:
+                assert any(re.search(r"clock-\d+", line) for line in output), f"{self.name} closed its console"
 
     def route_services(self) -> None:
         """Makes the clients reach Services through this node's kube-proxy."""
