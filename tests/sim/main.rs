@@ -3,6 +3,7 @@
 
 mod access_hints;
 mod authority;
+mod blocked_clients;
 mod cache_stats;
 mod checks;
 mod cluster_bus;

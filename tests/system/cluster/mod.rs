@@ -14,6 +14,7 @@ mod restore;
 mod rolling;
 mod search;
 mod shutdown;
+mod stream_consumers;
 mod sync_replication;
 mod timeseries;
 

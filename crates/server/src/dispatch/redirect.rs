@@ -12,7 +12,7 @@ use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
 use crate::server::scripting::Scripting;
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, CommandTable, KeyPlace, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 
 use super::{find_command, script};
@@ -367,20 +367,6 @@ pub fn redirect_blocked(server: &mut Server) {
         };
         unblock_client(server, id, Some(&refusal.error().to_string()));
     }
-}
-
-/// Redirects a client that waits in CACHE.GET if this node no longer serves its key, or passes requests for missing keys
-/// to the target of a migration. Returns whether the wait has ended.
-pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
-    let Some(client) = server.clients.get(id) else { return false };
-    if server.cluster.is_none() {
-        return false;
-    }
-    let Some(request) = client.blocked.as_ref().map(|blocked| blocked.argv.clone()) else { return false };
-    let Some((index, command)) = server.clients.index_of(id).zip(client.last_command) else { return false };
-    let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-    let refusal = check(&mut RedirectContext::of(server), index, command, &argv);
-    refusal.is_some_and(|refusal| unblock_client(server, id, Some(&refusal.error().to_string())))
 }
 
 /// Sends the error for a request that this node does not serve. Inside MULTI the transaction fails too: immediately if

@@ -12,11 +12,12 @@ use crate::prelude::*;
 use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::storage::Type;
 
 use super::call::{self, Called};
 use super::deliver::after_command;
+use super::redirect::RedirectContext;
 use super::{find_command, gates, migration_gates, redirect, reject, sync_replication_gate};
 
 /// The maximum number of rounds of serving blocked clients after one command. Serving a client may make another key
@@ -107,18 +108,28 @@ fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supp
         if server.keyspace.db(db).is_leased(key, server.now.mono) {
             return Supply::Exhausted;
         }
-        return if redirect::redirect_lease_waiter(server, id) { Supply::Remains } else { retry_command(server, id) };
+        return retry_command(server, id);
     }
     // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
     let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), server.keyspace.now.0));
-    // A TS.READ whose series is deleted replies with no samples.
-    if entry.is_none() && awaits_samples(blocked) {
-        remove_block_option(&mut server.clients, id);
-        return retry_command(server, id);
+    if entry.is_none() && blocked.block.unblock_on_nokey {
+        return retry_without_key(server, id);
     }
     let may_serve = blocked.block.unblock_on_nokey
         || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.value_type().into()));
     if may_serve { retry_command(server, id) } else { Supply::Exhausted }
+}
+
+/// Runs a command again because one of its keys is gone.
+fn retry_without_key(server: &mut Server, id: ClientId) -> Supply {
+    let Some(index) = server.clients.index_of(id) else { return Supply::Remains };
+    // An interrupted import may have returned the key to the slot's owner, so the client must ask that node again.
+    redirect::end_asking(&mut server.clients, index);
+    // A TS.READ whose series is deleted replies with no samples.
+    if is_awaiting_samples(&server.clients, id) {
+        remove_block_option(&mut server.clients, id);
+    }
+    retry_command(server, id)
 }
 
 /// Runs a waiting client's command again. A client that is not served keeps its position in the queue.
@@ -142,14 +153,7 @@ fn retry_command(server: &mut Server, id: ClientId) -> Supply {
     }
     server.propagation.begin_unit();
     let called = match command {
-        // Check the ACL rules again, because they may have changed since the client began to wait.
-        Ok(command) => match gates::still_permitted(server, index, command, &argv) {
-            Some(error) => {
-                reject(server, index, Some(command), &error);
-                Called::Done
-            }
-            None => call::call(server, index, command, &argv, &[], call::Mode::Unblocked),
-        },
+        Ok(command) => call_again(server, index, command, &argv),
         Err(_) => Called::Done,
     };
     server.propagation.end_unit();
@@ -162,6 +166,19 @@ fn retry_command(server: &mut Server, id: ClientId) -> Supply {
     server.blocking.remove(id, &blocked);
     woken(server, id);
     Supply::Remains
+}
+
+/// Calls a command again, unless the ACL rules or the location of its keys have changed since its client began to wait.
+fn call_again(server: &mut Server, index: ClientIndex, command: CommandId, argv: &[&[u8]]) -> Called {
+    if let Some(error) = gates::still_permitted(server, index, command, argv) {
+        reject(server, index, Some(command), &error);
+        return Called::Done;
+    }
+    if let Some(refusal) = redirect::check(&mut RedirectContext::of(server), index, command, argv) {
+        redirect::answer(server, index, command, &refusal);
+        return Called::Done;
+    }
+    call::call(server, index, command, argv, &[], call::Mode::Unblocked)
 }
 
 /// Keeps a client blocked, at the same position in the queue.
@@ -196,8 +213,7 @@ pub fn handle_deadlines(server: &mut Server, now: MonoTime) {
 
 /// A TS.READ that times out replies with the samples that exist. Returns whether that has unblocked the client.
 fn flush_samples(server: &mut Server, id: ClientId) -> bool {
-    let blocked = server.clients.get(id).and_then(|client| client.blocked.as_deref());
-    if !blocked.is_some_and(awaits_samples) {
+    if !is_awaiting_samples(&server.clients, id) {
         return false;
     }
     remove_block_option(&mut server.clients, id);
@@ -206,8 +222,9 @@ fn flush_samples(server: &mut Server, id: ClientId) -> bool {
     server.clients.get(id).is_none_or(|client| client.blocked.is_none())
 }
 
-fn awaits_samples(blocked: &Blocked) -> bool {
-    blocked.block.wanted == Some(Type::TimeSeries.into())
+fn is_awaiting_samples(clients: &Clients, id: ClientId) -> bool {
+    let blocked = clients.get(id).and_then(|client| client.blocked.as_deref());
+    blocked.is_some_and(|blocked| blocked.block.wanted == Some(Type::TimeSeries.into()))
 }
 
 /// Shortens the request of a blocked TS.READ, so that its next execution does not block.

@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::{MYSELF, NodeKey};
 use crate::cluster::slots::SlotSet;
+use crate::dispatch::redirect::redirect_blocked;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
@@ -100,7 +101,8 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
     let now = server.now;
     let has_keys = has_keys(&server.keyspace, slot);
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
-    let is_involved = cluster.nodes().owner(slot) == Some(MYSELF) || cluster.importing_from(slot).is_some();
+    let was_importing = cluster.importing_from(slot).is_some();
+    let is_involved = cluster.nodes().owner(slot) == Some(MYSELF) || was_importing;
     cluster.set_slot(now, slot, action, has_keys)?;
     if let SlotAction::Migrating(to) = action
         && cluster.nodes().myself().is_master()
@@ -110,6 +112,10 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
         server.proxy.offer(view, to, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]);
     }
     server.keyspace.leases.invalidate_slot(slot);
+    // Clients that have followed an ASK may wait here for a key of the abandoned import.
+    if was_importing && action == SlotAction::Stable {
+        redirect_blocked(server);
+    }
     if is_involved || !matches!(action, SlotAction::Node(_)) {
         let Server { sync_replication, cluster, propagation, keyspace, .. } = server;
         sync_replication::note_slot_change(
