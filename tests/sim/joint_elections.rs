@@ -129,6 +129,31 @@ fn simultaneous_manual_failovers_do_not_wait_for_the_election_timeout() {
 }
 
 #[test]
+fn simultaneous_manual_failovers_on_slow_disks_pause_writes_for_less_than_a_second() {
+    each_of_seeds(20, |seed| {
+        for disk_ms in [10, 20, 30, 40] {
+            let mut shards = Shards::start(3, 3, Latency { round_trip_ms: 2, disk_ms }, seed);
+            shards.request_failovers();
+            let pause_ms = shards.longest_pause_ms();
+            assert!(pause_ms < 1000, "saves of {disk_ms} ms: {pause_ms} ms");
+        }
+    });
+}
+
+#[test]
+fn simultaneous_manual_failovers_do_not_wait_for_one_slow_voter() {
+    each_of_seeds(20, |seed| {
+        for slow_disk_ms in [100, 200] {
+            let mut shards = Shards::start(3, 3, Latency { round_trip_ms: 2, disk_ms: 30 }, seed);
+            shards.world.slow_disk(0, slow_disk_ms * 1000);
+            shards.request_failovers();
+            let pause_ms = shards.longest_pause_ms();
+            assert!(pause_ms < 1000, "a voter with saves of {slow_disk_ms} ms: {pause_ms} ms");
+        }
+    });
+}
+
+#[test]
 fn a_shutdown_waits_only_briefly_for_a_master_that_does_not_fail_over() {
     let mut shards = Shards::start(5, 2, LATENCIES[0], 1);
     let world = &mut shards.world;
@@ -142,6 +167,28 @@ fn a_shutdown_waits_only_briefly_for_a_master_that_does_not_fail_over() {
     world.run_for(4000);
     assert!(accepts_writes(world, second));
     assert!(world.run_until(2000, |world| accepts_writes(world, 5 + second)));
+}
+
+#[test]
+fn a_manual_election_is_repeated_when_another_shard_has_won_a_later_epoch() {
+    let mut shards = Shards::start(3, 2, LATENCIES[0], 1);
+    let world = &mut shards.world;
+    let [delayed, winner] = [3, 4];
+    // The first candidate's requests wait for its disk.
+    world.hold_job(delayed, Some("nodes-conf"));
+    let operator = world.connect(delayed).unwrap();
+    world.send(operator, b"CLUSTER FAILOVER\r\n");
+    world.run_for(100);
+    let epoch = world.cluster(delayed).unwrap().current_epoch();
+    // The second candidate starts from a higher epoch, which a changed directive broadcasts.
+    ask(world, 2, &["CLUSTER", "BUMPEPOCH"]);
+    ask(world, 2, &["CONFIG", "SET", "cluster-announce-human-nodename", "third"]);
+    world.run_for(100);
+    ask(world, winner, &["CLUSTER", "FAILOVER"]);
+    assert!(world.run_until(500, |world| accepts_writes(world, winner)));
+    assert!(world.cluster(winner).unwrap().nodes().myself().config_epoch > epoch);
+    world.hold_job(delayed, None);
+    assert!(world.run_until(300, |world| accepts_writes(world, delayed)));
 }
 
 #[test]

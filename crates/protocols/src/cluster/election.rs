@@ -4,7 +4,7 @@
 //! ```text
 //! Idle ── `candidacy` has a reason ──> Planned ── the delay has passed ──> Asked ── a majority votes ──> master
 //!   ^                                                                        │
-//!   └───────── the attempt times out, or another node wins its epoch ────────┘
+//!   └────────────── the attempt times out, or another node wins ─────────────┘
 //! ```
 //!
 //! Any change of the reason restarts the election from `Idle`.
@@ -136,15 +136,23 @@ impl Cluster {
         }
     }
 
-    /// The epoch of the current attempt, if another node has won it and a retry can succeed at once. A higher epoch
-    /// proves no loss, because this node's votes may be waiting for the voters' disks.
+    /// The epoch in which another node has won, if that ends the current attempt and a retry can succeed at once. A
+    /// higher current epoch alone proves no loss, because this node's votes may be waiting for the voters' disks.
     fn lost_epoch(&self) -> Option<u64> {
         let Phase::Asked { epoch, since, .. } = self.election.phase else { return None };
         let voters = || self.nodes.iter().map(|(_, node)| node).filter(|node| node.is_voter());
-        let has_won = |node: &Node| node.config_epoch == epoch && node.promoted_at.is_some_and(|at| at >= since);
+        // Voters deny a request once they have heard of a later epoch. The master of a manual election has paused
+        // writes, so that election does not wait for its timeout if a later epoch has a winner.
+        let is_manual = self.election.reason == Some(Reason::Manual);
+        let has_won = |node: &&Node| {
+            let is_later_in_other_shard = node.config_epoch > epoch && node.shard_id != self.nodes.myself().shard_id;
+            let ends_attempt = node.config_epoch == epoch || (is_manual && is_later_in_other_shard);
+            ends_attempt && node.promoted_at.is_some_and(|at| at >= since)
+        };
+        let winner = voters().find(has_won)?;
         // A Redis master that has voted for this node refuses its shard's next requests for two node timeouts.
         let votes_again = |node: &Node| node.process.status.is_from_russet();
-        (voters().any(has_won) && voters().all(votes_again)).then_some(epoch)
+        voters().all(votes_again).then_some(winner.config_epoch)
     }
 
     /// Asks the other nodes whether they have seen the master exit, until the node timeout makes that irrelevant. An
