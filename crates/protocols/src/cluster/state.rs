@@ -15,6 +15,8 @@ pub(super) const STARTUP_WAIT_US: u64 = 2_000_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct State {
     pub(super) is_ok: bool,
+    /// Whether every slot had an owner, failed or not, when the state was last computed.
+    are_slots_assigned: bool,
 }
 
 impl Cluster {
@@ -29,20 +31,22 @@ impl Cluster {
             return;
         }
         let is_ok = has_majority && self.may_serve() && self.has_required_coverage();
-        if is_ok == self.state.is_ok {
-            return;
+        if is_ok != self.state.is_ok {
+            self.state.is_ok = is_ok;
+            log::notice(&format!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" }));
+            self.emit_event(Event::StateChanged { is_ok });
         }
-        self.state.is_ok = is_ok;
-        log::notice(&format!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" }));
-        if !is_ok && has_majority {
+        if has_majority {
             self.warn_of_unassigned_slots();
         }
-        self.emit_event(Event::StateChanged { is_ok });
     }
 
-    fn warn_of_unassigned_slots(&self) {
+    /// Logs the remedy when slots lose their owner, if the cluster is down. It may have been down before.
+    fn warn_of_unassigned_slots(&mut self) {
         let assigned_count: usize = self.nodes.iter().map(|(_, node)| node.slot_count).sum();
-        if assigned_count < SLOTS {
+        let were_assigned = self.state.are_slots_assigned;
+        self.state.are_slots_assigned = assigned_count == SLOTS;
+        if were_assigned && assigned_count < SLOTS && !self.state.is_ok {
             log::warning(&format!(
                 "No master owns {} of the slots. If this persists, `russet cluster fix` assigns them",
                 SLOTS - assigned_count
