@@ -482,6 +482,10 @@ impl World {
         self.machines[index].suspended_at_us.get_or_insert(self.now_us);
     }
 
+    pub fn is_frozen(&self, index: usize) -> bool {
+        self.machines[index].is_frozen
+    }
+
     /// Resumes one frozen node.
     pub fn thaw(&mut self, index: usize) {
         self.machines[index].is_frozen = false;

@@ -1,4 +1,5 @@
-//! The directories of all nodes are copied, shard 0 changes, and some nodes then return with their copies.
+//! The directories of all nodes are copied, shard 0 changes, and some nodes then return with their copies. Another
+//! node of the shard may be absent meanwhile, and return last.
 
 use std::fmt;
 
@@ -64,9 +65,29 @@ enum Storage {
     Synchronous,
 }
 
+const STORAGES: [Storage; 3] = [Storage::Rdb, Storage::Aof, Storage::Synchronous];
+
+/// A node of shard 0 that is lost after the changes, and returns only when the restored nodes have accepted writes.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    node: usize,
+    loss: Loss,
+    /// A change that the absent node misses.
+    missed: Option<Change>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Loss {
+    /// The node returns with its own files. As a master, it flags its claim as unconfirmed.
+    Killed,
+    /// The node returns with its old view. As a master, it has no doubt about its claim.
+    Frozen,
+}
+
 struct VolumeCase {
     storage: Storage,
     changes: Vec<Change>,
+    absence: Option<Absence>,
     restored: &'static [usize],
     order: Return,
 }
@@ -75,17 +96,95 @@ struct VolumeCase {
 fn nodes_that_return_with_old_volumes_serve_or_log_the_remedy() {
     let mut cases = Vec::new();
     for changes in histories() {
-        for storage in [Storage::Rdb, Storage::Aof, Storage::Synchronous] {
+        for storage in STORAGES {
             for restored in SCOPES {
                 let orders = [Return::AtOnce, Return::AfterDetection, Return::InOrder, Return::InReverse];
                 let order_count = if restored.len() == 1 { 2 } else { orders.len() };
                 for &order in &orders[..order_count] {
-                    cases.push(VolumeCase { storage, changes: changes.clone(), restored, order });
+                    cases.push(VolumeCase { storage, changes: changes.clone(), absence: None, restored, order });
                 }
             }
         }
     }
     run_cases("old volumes", &cases, 80);
+}
+
+#[test]
+fn a_node_that_returns_after_the_restore_undoes_no_write() {
+    // The other node of the shard is restored: alone, or with its host.
+    let restores: [(usize, &[usize], Return); 6] = [
+        (3, &[0], Return::AtOnce),
+        (3, &[0], Return::AfterDetection),
+        (3, &[0, 5], Return::AtOnce),
+        (0, &[3], Return::AtOnce),
+        (0, &[3], Return::AfterDetection),
+        (0, &[1, 3], Return::AtOnce),
+    ];
+    let mut cases = Vec::new();
+    for changes in histories() {
+        for missed in missed_changes(&changes) {
+            for storage in STORAGES {
+                for (node, restored, order) in restores {
+                    for loss in [Loss::Killed, Loss::Frozen] {
+                        let absence = Some(Absence { node, loss, missed });
+                        cases.push(VolumeCase { storage, changes: changes.clone(), absence, restored, order });
+                    }
+                }
+            }
+        }
+    }
+    run_cases("old volumes with an absent node", &cases, 40);
+}
+
+#[test]
+fn a_restored_master_keeps_its_writes_when_the_master_that_it_replaced_returns() {
+    for loss in [Loss::Killed, Loss::Frozen] {
+        for missed in [None, Some(Change::MigrationOut)] {
+            let case = VolumeCase {
+                storage: Storage::Rdb,
+                changes: vec![Change::Failover],
+                absence: Some(Absence { node: 3, loss, missed }),
+                restored: &[0],
+                order: Return::AtOnce,
+            };
+            assert_eq!(case.run(), Ok(Checked::SafetyAndProgress), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_member_of_the_in_sync_set_takes_over_the_slot_that_its_restored_master_has_forgotten() {
+    let case = VolumeCase {
+        storage: Storage::Synchronous,
+        changes: vec![Change::MigrationIn],
+        absence: None,
+        restored: &[0],
+        order: Return::AtOnce,
+    };
+    assert_eq!(case.run(), Ok(Checked::SafetyAndProgress));
+}
+
+#[test]
+fn the_remedy_is_logged_if_a_failed_master_returns_as_the_replica_of_an_absent_node() {
+    let case = VolumeCase {
+        storage: Storage::Aof,
+        changes: Vec::new(),
+        absence: Some(Absence { node: 0, loss: Loss::Killed, missed: None }),
+        restored: &[3],
+        order: Return::AfterDetection,
+    };
+    assert_eq!(case.run(), Ok(Checked::Safety));
+}
+
+/// What an absent node may miss after these changes: nothing, or a migration that follows a single other change.
+fn missed_changes(changes: &[Change]) -> Vec<Option<Change>> {
+    let mut missed = vec![None];
+    for migration in [Change::MigrationOut, Change::MigrationIn] {
+        if changes.len() == 1 && changes[0] != migration {
+            missed.push(Some(migration));
+        }
+    }
+    missed
 }
 
 /// Each change alone, and followed by each change of roles, which raises the shard's epoch.
@@ -117,6 +216,9 @@ impl VolumeCase {
             change.apply(&mut deployment.world)?;
             deployment.run(2000);
         }
+        if let Some(absence) = self.absence {
+            absence.begin(deployment)?;
+        }
 
         let was_replica_promoted = is_master(&deployment.world, 3);
         let Deployment { world, history, .. } = deployment;
@@ -130,33 +232,67 @@ impl VolumeCase {
             let has_majority = !self.restored.contains(&1);
             let is_replaced = self.order == Return::AfterDetection && has_majority && self.has_survivor(world, 0);
             let has_forgotten_promotion = was_replica_promoted && self.restored.contains(&3);
-            let has_forgotten_import = self.changes.contains(&Change::MigrationIn) && uncovered_slots(world).len() == 1;
+            let has_forgotten_import = self.includes(Change::MigrationIn) && uncovered_slots(world).len() == 1;
             if is_replaced || !(has_forgotten_promotion || has_forgotten_import) {
                 return Err("slots have no master".to_owned());
             }
             if advice_count == 0 {
                 return Err("no log names the remedy".to_owned());
             }
-            fix(world)?;
         }
+        // `fix` is refused by a master that waits for its in-sync set, and promotes a node itself if there is none.
         let needs_takeover = self.storage == Storage::Synchronous && !self.has_survivor(world, 0);
-        if needs_takeover && !is_served(deployment, 0) {
-            let master = master_of(&deployment.world, 0)?;
+        if needs_takeover
+            && let Ok(master) = master_of(world, 0)
+            && !is_served(deployment, 0)
+        {
             expect_ok(&mut deployment.world, master, "CLUSTER FAILOVER TAKEOVER")?;
+            deployment.run(1000);
+        }
+        if needs_fix {
+            fix(&mut deployment.world)?;
         }
         if !(0..3).all(|shard| is_served(deployment, shard)) {
             return Err("no service".to_owned());
         }
 
         let served_us = deployment.world.now_us;
+        let keeps_all = [0, 1, 2].map(|shard| self.keeps_all_writes(&deployment.world, shard));
+        if let Some(absence) = self.absence {
+            absence.end(deployment)?;
+        }
+        if self.includes(Change::MigrationOut) && !has_slot(&deployment.world, 1, OUTGOING_SLOT) {
+            let is_target_restored = self.restored.contains(&1);
+            if !is_target_restored {
+                return Err("the restored shard has reclaimed the slot that it exported".to_owned());
+            }
+        }
         check_later_operations(&mut deployment.world)?;
-        for shard in 0..3 {
+        for (shard, keeps_all) in keeps_all.into_iter().enumerate() {
+            let is_promised = |node, at_us| {
+                let is_after_restore = at_us > served_us && !self.may_wake_as_master(node);
+                keeps_all || at_us < copied_us || is_after_restore
+            };
             let Deployment { world, history, .. } = deployment;
-            let is_untouched = !self.restored.iter().any(|node| node % 3 == shard);
-            let keeps_all = is_untouched || (self.storage == Storage::Synchronous && self.has_survivor(world, shard));
-            history.check_writes(world, shard, |at_us| keeps_all || at_us < copied_us || at_us > served_us)?;
+            history.check_writes_by_node(world, shard, is_promised)?;
         }
         Ok(if needs_fix { Checked::Safety } else { Checked::SafetyAndProgress })
+    }
+
+    fn includes(&self, change: Change) -> bool {
+        self.changes.contains(&change) || self.absence.is_some_and(|absence| absence.missed == Some(change))
+    }
+
+    /// Must this shard also keep the writes between the copy and the restore?
+    fn keeps_all_writes(&self, world: &World, shard: usize) -> bool {
+        let is_untouched = !self.restored.iter().any(|node| node % 3 == shard);
+        is_untouched || (self.storage == Storage::Synchronous && self.has_survivor(world, shard))
+    }
+
+    /// A frozen master accepts the writes that have waited for it before it learns of its successor, as in Redis.
+    fn may_wake_as_master(&self, node: usize) -> bool {
+        let was_frozen = self.absence.is_some_and(|absence| absence.node == node && absence.loss == Loss::Frozen);
+        was_frozen && self.storage != Storage::Synchronous
     }
 
     /// Takes the volume snapshots of running nodes.
@@ -196,6 +332,38 @@ impl VolumeCase {
     /// Has a node of this shard kept its current data?
     fn has_survivor(&self, world: &World, shard: usize) -> bool {
         members(world, shard).iter().any(|node| !self.restored.contains(node))
+    }
+}
+
+impl Absence {
+    fn begin(self, deployment: &mut Deployment) -> Result<(), String> {
+        let world = &mut deployment.world;
+        wait(world, "the absent node's snapshot", |world| expect_ok(world, self.node, "SAVE").is_ok())?;
+        match self.loss {
+            Loss::Killed => world.kill(self.node),
+            Loss::Frozen => world.freeze(self.node),
+        }
+        deployment.run(DETECTION_MS);
+        let world = &mut deployment.world;
+        wait(world, "a master", |world| members(world, 0).into_iter().any(|node| serves(world, node)))?;
+        if let Some(change) = self.missed {
+            change.apply(world)?;
+        }
+        deployment.run(2000);
+        Ok(())
+    }
+
+    /// The node must return as a replica, and the shard must stay in service.
+    fn end(self, deployment: &mut Deployment) -> Result<(), String> {
+        deployment.run(2000);
+        russet::base::log::notice("The test brings the absent node back");
+        match self.loss {
+            Loss::Killed => deployment.world.start(self.node),
+            Loss::Frozen => deployment.world.thaw(self.node),
+        }
+        deployment.run(DETECTION_MS);
+        master_of(&deployment.world, 0)?;
+        if is_served(deployment, 0) { Ok(()) } else { Err("no service after the absent node's return".to_owned()) }
     }
 }
 
@@ -316,6 +484,11 @@ fn is_served(deployment: &mut Deployment, shard: usize) -> bool {
     (0..20).any(|_| history.probe(world, shard, &nodes, 300))
 }
 
+fn has_slot(world: &World, shard: usize, slot: u64) -> bool {
+    let slot = Slot::new(slot).expect("a slot");
+    members(world, shard).into_iter().any(|node| myself(world, node).slots.has(slot))
+}
+
 fn uncovered_slots(world: &World) -> Vec<Slot> {
     let nodes: Vec<&Node> = running(world).map(|node| myself(world, node)).collect();
     Slot::all().filter(|slot| !nodes.iter().any(|node| node.slots.has(*slot))).collect()
@@ -340,7 +513,7 @@ fn members(world: &World, shard: usize) -> Vec<usize> {
 }
 
 fn running(world: &World) -> impl Iterator<Item = usize> {
-    (0..world.nodes()).filter(|node| world.cluster(*node).is_some())
+    (0..world.nodes()).filter(|node| world.cluster(*node).is_some() && !world.is_frozen(*node))
 }
 
 fn myself(world: &World, node: usize) -> &Node {
@@ -360,6 +533,10 @@ fn wait(world: &mut World, what: &str, is_so: impl FnMut(&mut World) -> bool) ->
 
 impl fmt::Display for VolumeCase {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "volumes {:?} {:?} {:?} {:?}", self.storage, self.changes, self.restored, self.order)
+        write!(formatter, "volumes {:?} {:?} {:?} {:?}", self.storage, self.changes, self.restored, self.order)?;
+        match self.absence {
+            Some(Absence { node, loss, missed }) => write!(formatter, " without {node} {loss:?} {missed:?}"),
+            None => Ok(()),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The restore procedures of docs/backups.md, with real processes.
+//! The restore procedures of docs/backups.md and docs/cluster.md, with real processes.
 
 use std::fs;
 use std::path::Path;
@@ -67,4 +67,39 @@ fn a_cluster_is_restored_from_one_rdb_file_per_master() {
         assert_eq!(six.get(master, key), "saved");
         assert_eq!(six.digest(master), six.digest(master + 3));
     }
+}
+
+#[test]
+fn a_restored_master_keeps_its_writes_when_the_master_that_it_replaced_returns() {
+    let mut six = Six::start_with(&["--appendonly", "no", "--save", "3600 1"]);
+    let [restored, returning] = [0, 3];
+    let key = TAGS[restored];
+    let save = |six: &mut Six, node| six.until("the snapshot is saved", |six| six.try_ask::<()>(node, "SAVE").is_ok());
+    save(&mut six, restored);
+    let paths = ["nodes.conf", ".nodes.conf.run", "dump.rdb"].map(|name| six.dir(restored).join(name));
+    let copies = paths.clone().map(|path| fs::read(path).expect("a file"));
+
+    six.take_over(returning, restored);
+    six.ask::<()>(returning, &format!("SET {key} outdated"));
+    save(&mut six, returning);
+    six.kill(returning);
+    six.until("the first master is promoted again", |six| six.is_master(restored));
+    let id: String = six.ask(restored, "CLUSTER MYID");
+    for voter in [1, 2] {
+        six.until("the voter knows of the promotion", |six| {
+            let nodes: String = six.ask(voter, "CLUSTER NODES");
+            nodes.lines().any(|line| line.starts_with(&id) && line.ends_with(" 0-5460"))
+        });
+    }
+
+    six.terminate(restored);
+    for (path, copy) in paths.iter().zip(copies) {
+        fs::write(path, copy).expect("a writable directory");
+    }
+    six.restart(restored);
+    six.until("the restored master serves", |six| six.try_ask::<()>(restored, &format!("SET {key} new")).is_ok());
+    six.restart(returning);
+    six.until("the returning node replicates the restored master", |six| six.is_replica_in_step(returning));
+    assert_eq!(six.get(restored, key), "new");
+    assert_eq!(six.digest(restored), six.digest(returning));
 }

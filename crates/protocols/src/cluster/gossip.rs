@@ -436,6 +436,7 @@ impl Cluster {
         let mut reply = self.header();
         let body = self.heartbeat(sender, Kind::Pong);
         if let Some(sender) = sender {
+            self.send_recorded_claim(link, sender, ping);
             let is_confirmed = self.confirms(sender, ping);
             reply.status.flags = reply.status.flags.or_if(StatusFlags::CONFIRMED, is_confirmed);
         }

@@ -26,6 +26,7 @@ mod process;
 pub(crate) mod replica_identity;
 mod replica_migration;
 mod replies;
+mod restored_master;
 mod settings;
 mod shutdown_failover;
 pub mod slots;

@@ -167,10 +167,12 @@ impl Cluster {
         }
     }
 
-    /// Handles an UPDATE, in which a peer reports the claim of the master `id`. One about this node is ignored.
+    /// Handles an UPDATE, in which a peer reports the claim of the master `id`.
     pub(super) fn handle_update(&mut self, id: &NodeId, config_epoch: u64, slots: &SlotSet) {
-        let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
-        if !self.is_void_update(key, config_epoch, slots) {
+        let Some(key) = self.nodes.find(id) else { return };
+        if key == MYSELF {
+            self.adopt_recorded_epoch(config_epoch, slots);
+        } else if !self.is_void_update(key, config_epoch, slots) {
             self.apply_newer_claim(key, config_epoch, slots);
         }
     }

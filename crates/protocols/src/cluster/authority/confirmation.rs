@@ -69,7 +69,6 @@ impl Cluster {
         }
         // For half a node timeout, a voter now ignores FAIL messages about the sender, which may predate its return.
         node.confirmed_at = Some(self.now.mono);
-        warn_of_forgotten_slots(node, header);
         true
     }
 
@@ -116,18 +115,5 @@ impl Cluster {
         self.authority.fence = None;
         self.authority.minority_at = None;
         self.authority.was_ever_confirmed = true;
-    }
-}
-
-/// Logs the slots that a master has acquired after the files with which it has restarted were written.
-fn warn_of_forgotten_slots(master: &Node, header: &Header) {
-    let forgotten = master.slots.without(&header.slots);
-    if header.config_epoch < master.config_epoch && !forgotten.is_empty() {
-        log::warning(&format!(
-            "Node {} has restarted with an outdated nodes.conf, and no longer serves {} of its slots. Restore its \
-             newer files if they exist; otherwise assign the slots with `russet cluster fix`",
-            master.shown_with_address(),
-            forgotten.len()
-        ));
     }
 }

@@ -1,0 +1,71 @@
+//! A master that starts from an old nodes.conf gets back the epoch that the cluster has recorded for it.
+//!
+//! With its old epoch, such a master would lose its slots to a node that it has replaced since, and that returns late.
+//! A node that has recorded a higher epoch therefore precedes each pong with an UPDATE about the master itself.
+//!
+//! The master takes no new epoch. It only repeats a claim that it has made before, or a part of one. That overrides
+//! neither a successor nor the target of a migration, so it needs no confirmation.
+
+use super::node::{Node, NodeKey};
+use super::slots::SlotSet;
+use super::wire::{Body, Header, StatusFlags};
+use super::{Cluster, SaveNeed};
+use crate::base::log;
+
+impl Cluster {
+    /// Sends a master its recorded claim, if its ping has a lower epoch. The message takes the link of the pong, so the
+    /// master has its epoch before that pong can confirm it.
+    pub(super) fn send_recorded_claim(&mut self, link: u64, sender: NodeKey, ping: &Header) {
+        let Some(master) = self.nodes.get(sender) else { return };
+        let is_outdated = master.is_voter() && ping.config_epoch < master.config_epoch;
+        if !is_outdated || !ping.is_from_master() || !ping.status.is_from_russet() {
+            return;
+        }
+        let forgotten = master.slots.without(&ping.slots);
+        if !forgotten.is_empty() {
+            warn_of_forgotten_slots(master, ping, &forgotten);
+            // A member of an in-sync set takes over only the slots of its master's newest claim. It has the keys of the
+            // forgotten slots, so no claim without them may become the newest.
+            if self.in_sync.shards.contains(&master.shard_id) {
+                return;
+            }
+        }
+        let slots = Box::new(master.claimed_slots());
+        self.send_on(link, Body::Update { node: master.id, config_epoch: master.config_epoch, slots });
+    }
+
+    /// Handles an UPDATE about this node, which reports its recorded claim.
+    pub(super) fn adopt_recorded_epoch(&mut self, epoch: u64, recorded_slots: &SlotSet) {
+        let myself = self.nodes.myself();
+        // The header of the UPDATE has raised `current_epoch` to every epoch that its sender knows.
+        let is_newer = myself.config_epoch < epoch && epoch <= self.current_epoch;
+        if !myself.is_voter() || !is_newer {
+            return;
+        }
+        // The epoch could override the owner of a slot that was exported since. That owner's claim must arrive first.
+        let has_exported_slots = !myself.slots.without(recorded_slots).is_empty();
+        if has_exported_slots {
+            return;
+        }
+        log::unlimited_warning(&format!(
+            "This master has started with an outdated nodes.conf; continuing with its recorded configEpoch {epoch}"
+        ));
+        self.nodes.myself_mut().config_epoch = epoch;
+        self.mark_changed(SaveNeed::Synced);
+        self.announce_claim();
+    }
+}
+
+/// Logs the slots that a master has acquired after the files with which it has restarted were written.
+fn warn_of_forgotten_slots(master: &Node, ping: &Header, forgotten: &SlotSet) {
+    // Any other ping with a lower epoch may just have been overtaken by a new claim.
+    let has_restarted = ping.status.has(StatusFlags::LOADING) || ping.status.has(StatusFlags::UNCONFIRMED);
+    if has_restarted {
+        log::warning(&format!(
+            "Node {} has restarted with an outdated nodes.conf, and no longer serves {} of its slots. Restore its \
+             newer files if they exist; otherwise assign the slots with `russet cluster fix`",
+            master.shown_with_address(),
+            forgotten.len()
+        ));
+    }
+}
