@@ -370,6 +370,29 @@ fn the_callers_user_applies_on_the_master() {
 }
 
 #[test]
+fn an_application_user_cannot_publish_on_the_sentinels_channel() {
+    let script = "EVAL \"return redis.call('PUBLISH', '__sentinel__:hello', 'text')\" 1";
+    for db in ["0", "1"] {
+        for (rules, is_denied) in [("", true), ("(+publish &__sentinel__:hello)", false)] {
+            let mut cluster = Proxied::new(&[], db);
+            let user = format!("ACL SETUSER app on nopass ~* &* +@all -@admin {rules}");
+            assert_eq!(cluster.on_all(&split_args(user.as_bytes()).unwrap()), b"+OK\r\n");
+            assert_eq!(cluster.pipeline("AUTH app any"), "OK");
+            for requests in [
+                "PUBLISH __sentinel__:hello text",
+                "MULTI; INCR b; PUBLISH __sentinel__:hello text; EXEC",
+                &format!("{script} a"),
+                &format!("{script} b"),
+            ] {
+                let replies = cluster.pipeline(requests);
+                assert_eq!(replies.contains("No permissions to access a channel"), is_denied, "{requests}: {replies}");
+                assert_eq!(replies.contains("(int) 0"), !is_denied, "{requests}: {replies}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_fill_ends_a_lease_wait_on_the_same_connection() {
     let mut cluster = Proxied::new(&[], "0");
     let reply = cluster.pipeline("CACHE.GET b WAIT 5000");

@@ -1,6 +1,7 @@
 //! Operations that Russet's other crates need. They are not part of the public API of the `russet` library.
 
-use crate::server::{Client, ClientFlags, ClientIndex, Server};
+use crate::acl::{Denied, User};
+use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
 use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::acl::file::load as load_acl_file;
@@ -28,6 +29,11 @@ pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> boo
 
 pub mod reconnect {
     pub use crate::service::cluster::reconnect::{after_demotion, after_promotion};
+}
+
+/// See `permission::check_user`.
+pub fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], db: i64) -> Result<(), Denied> {
+    crate::server::permission::check_user(server, user, id, argv, db)
 }
 
 /// Continues the scan of `INFO keysizes`, if one is running.

@@ -564,3 +564,143 @@ fn a_client_that_has_never_authenticated_gets_small_buffers() {
     assert!(survives("AUTH secret\r\nCLIENT PAUSE 100000 ALL\r\n", "PING\r\n", 200));
     assert!(!survives("AUTH secret\r\n", "PING\r\n", 200));
 }
+
+#[test]
+fn an_application_user_cannot_publish_on_the_sentinels_channel() {
+    check(
+        "!proxy ends: ACL SETUSER is not supported there
+         !reference ends: a wildcard grants this channel too
+         > ACL SETUSER shop on nopass ~shop:* &* +@all -@admin
+         OK
+         s> SUBSCRIBE __sentinel__:hello
+         [subscribe __sentinel__:hello (int) 1]
+         b> AUTH shop any
+         OK
+         b> PUBLISH __sentinel__:hello forged
+         (error) NOPERM No permissions to access a channel
+         > ACL LOG 1
+         [[count (int) 1 reason channel context toplevel object __sentinel__:hello username shop ...
+         b> MULTI
+         OK
+         b> PUBLISH __sentinel__:hello forged
+         (error) NOPERM No permissions to access a channel
+         b> EXEC
+         (error) EXECABORT ...
+         b> EVAL \"return redis.call('PUBLISH', '__sentinel__:hello', 'forged')\" 0
+         (error) ERR ACL failure in script: No permissions to access a channel...
+         b> FUNCTION LOAD \"#!lua name=l\\nredis.register_function('f', function(_, a) return redis.call(unpack(a)) end)\"
+         l
+         b> FCALL f 0 publish __sentinel__:hello forged
+         (error) ERR ACL failure in script: No permissions to access a channel...
+         b> EVAL \"return redis.acl_check_cmd('PUBLISH', '__sentinel__:hello', 'forged')\" 0
+         (nil)
+         > ACL DRYRUN shop PUBLISH __sentinel__:hello forged
+         \"User shop has no permissions to access the '__sentinel__:hello' channel\"
+         > ACL SETUSER shop +slaveof
+         OK
+         b> MULTI
+         OK
+         b> PUBLISH __sentinel__:hello forged
+         QUEUED
+         > ACL SETUSER shop -slaveof
+         OK
+         b> EXEC
+         [(error) NOPERM ACLs rules changed ...
+         > PUBLISH __sentinel__:hello genuine
+         (int) 1
+         < s [message __sentinel__:hello genuine]",
+    );
+}
+
+#[test]
+fn an_application_user_keeps_every_other_use_of_channels() {
+    check(
+        "!proxy ends: ACL SETUSER is not supported there
+         > ACL SETUSER shop on nopass ~shop:* &* +@all -@admin
+         OK
+         s> AUTH shop any
+         OK
+         s> SUBSCRIBE __sentinel__:hello
+         [subscribe __sentinel__:hello (int) 1]
+         b> AUTH shop any
+         OK
+         b> SPUBLISH __sentinel__:hello unheard
+         (int) 0
+         b> PUBLISH __sentinel__:hello2 __sentinel__:hello
+         (int) 0
+         b> PUBLISH __SENTINEL__:HELLO unheard
+         (int) 0
+         > ACL SETUSER shop -keys
+         OK
+         > PUBLISH __sentinel__:hello genuine
+         (int) 1
+         < s [message __sentinel__:hello genuine]",
+    );
+}
+
+#[test]
+fn the_sentinels_channel_needs_replicaof_or_its_literal_name() {
+    const ALLOWED: &str = "(int) 0";
+    const DENIED: &str = "(error) NOPERM No permissions to access a channel";
+    for (rules, reply) in [
+        ("&* +publish +slaveof", ALLOWED),
+        ("&* +publish +replicaof", ALLOWED),
+        ("&__sentinel__:* +publish (+slaveof)", ALLOWED),
+        ("&* +publish role=failover", ALLOWED),
+        ("&__sentinel__:hello +publish", ALLOWED),
+        ("&* +@all -@admin (+publish &__sentinel__:hello)", ALLOWED),
+        ("&* +@all -@admin role=announcer", ALLOWED),
+        ("&* +@all -replicaof -slaveof", DENIED),
+        ("&__sentinel__:* +publish", DENIED),
+        ("&__sentinel__:hell[o] +publish", DENIED),
+        ("&* +publish (+subscribe &__sentinel__:hello)", DENIED),
+        ("&other +publish +slaveof", DENIED),
+    ] {
+        check(&format!(
+            "!proxy ends: ACL SETUSER is not supported there
+             !reference ends: a wildcard grants this channel too
+             > ACL SETROLE failover +slaveof
+             OK
+             > ACL SETROLE announcer +publish &__sentinel__:hello
+             OK
+             > ACL SETUSER u on nopass {rules}
+             OK
+             > AUTH u any
+             OK
+             > PUBLISH __sentinel__:hello \"{rules}\"
+             {reply}"
+        ));
+    }
+}
+
+#[test]
+fn a_selector_names_the_sentinels_channel_although_new_selectors_have_all_channels() {
+    run(
+        &mut TestNode::new(&[("acl-pubsub-default", "allchannels")]),
+        "> ACL SETUSER u on nopass +@all -@admin (resetchannels +publish &__sentinel__:hello)
+         OK
+         > ACL DRYRUN u PUBLISH __sentinel__:hello text
+         OK",
+    );
+}
+
+#[test]
+fn a_replica_delivers_its_masters_hello_messages_whatever_its_users_may_do() {
+    const SNAPSHOT: &[u8] = b"REDIS0010\xff\0\0\0\0\0\0\0\0";
+    let mut node = TestNode::new(&[]);
+    run(
+        &mut node,
+        "> ACL SETUSER admin on nopass ~* &* +@all
+         OK
+         > AUTH admin any
+         OK
+         > ACL SETUSER default -@admin
+         OK
+         s> SUBSCRIBE __sentinel__:hello
+         [subscribe __sentinel__:hello (int) 1]",
+    );
+    let header = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), SNAPSHOT.len());
+    let message = encode(&["PUBLISH", "__sentinel__:hello", "genuine"].map(|word| word.as_bytes().to_vec()));
+    node.replicate_script(&[header.as_bytes(), SNAPSHOT, &message]);
+    run(&mut node, "< s [message __sentinel__:hello genuine]");
+}

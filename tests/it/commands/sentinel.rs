@@ -215,3 +215,16 @@ fn simulated_failures_scripts_and_debug_periods_are_configurable() {
          [[argv [/bin/tell +set \"master m 127.0.0.1 1 client-reconfig-script /bin/tell\"] flags scheduled run-delay 0 retry-num 0]]",
     );
 }
+
+#[test]
+fn a_sentinel_accepts_hello_messages_from_a_user_with_all_channels() {
+    run(
+        &mut sentinel(),
+        "> ACL SETUSER peer on nopass &* +publish
+         OK
+         > AUTH peer any
+         OK
+         > PUBLISH __sentinel__:hello text
+         (int) 1",
+    );
+}

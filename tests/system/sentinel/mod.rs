@@ -10,6 +10,7 @@ use redis::{FromRedisValue, RedisResult};
 
 mod rounds;
 mod tls;
+mod users;
 
 use crate::environment;
 use crate::executable::write_executable;

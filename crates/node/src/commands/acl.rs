@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::prelude::*;
-use russet_server::internal::{external_users, load_acl_file, role_text};
+use russet_server::internal::{check_user, external_users, load_acl_file, role_text};
 
 use crate::acl::selector::Selector;
 use crate::acl::{self, Acl, DEFAULT_USER, User, catalog, file};
@@ -159,7 +159,7 @@ fn acl_dryrun(cx: &mut ServerContext<'_>) -> CommandResult {
     if !entry.allows(request) {
         return Err(CommandError::err(format!("wrong number of arguments for '{}' command", entry.full_name)));
     }
-    match user.check(&permission::request_of(table, id, request, db, server.config.databases)) {
+    match check_user(server, user, id, request, db) {
         Ok(()) => cx.reply.ok(),
         Err(denied) => {
             let text = permission::verbose_refusal(server, name, id, request, denied);

@@ -55,6 +55,11 @@ impl User {
         }
         Err(furthest.unwrap_or(Denied::Command))
     }
+
+    /// Whether one selector both allows this request and names `channel` literally.
+    pub(crate) fn allows_by_channel_name(&self, request: &Request<'_>, channel: &[u8]) -> bool {
+        self.all_selectors().any(|selector| selector.names_channel(channel) && selector.check(request).is_ok())
+    }
 }
 
 impl Selector {

@@ -253,6 +253,11 @@ impl Selector {
         self.all_channels || self.channels.iter().any(fits)
     }
 
+    /// Whether a rule names this channel literally, as opposed to matching it with a wildcard.
+    pub(crate) fn names_channel(&self, channel: &[u8]) -> bool {
+        self.channels.iter().any(|known| known == channel)
+    }
+
     /// Restricts the selector to these databases. `None` removes the restriction.
     pub fn set_dbs(&mut self, dbs: Option<BTreeSet<i64>>) {
         self.dbs = dbs;

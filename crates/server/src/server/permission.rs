@@ -4,6 +4,7 @@ use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason
 use crate::base::shown::shown;
 use crate::config::{AclPubsubDefault, Config};
 use crate::resp::CommandError;
+use crate::sentinel::HELLO_CHANNEL;
 use crate::spec::{Categories, Flags, KeyFlags};
 
 use super::absent::ABSENT;
@@ -93,9 +94,30 @@ pub fn request_of<'a>(
 #[cold]
 pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
     let Some(client) = server.clients.get_at(index) else { return Ok(()) };
-    let request = request_of(&server.commands, id, argv, i64::from(client.db.0), server.config.databases);
     // The clients of a deleted user are denied every command until they are closed.
-    server.acl.user(&client.user).map_or(Err(Denied::Command), |user| user.check(&request))
+    let user = server.acl.user(&client.user).ok_or(Denied::Command)?;
+    check_user(server, user, id, argv, i64::from(client.db.0))
+}
+
+/// May this user run this command while database `db` is selected?
+pub(crate) fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], db: i64) -> Result<(), Denied> {
+    let request = request_of(&server.commands, id, argv, db, server.config.databases);
+    user.check(&request)?;
+    // Sentinels trust hello messages: a forged one makes them follow any master, and send it their password. They do
+    // not subscribe to shard channels, so SPUBLISH is harmless. On a sentinel, PUBLISH serves no other purpose.
+    let is_hello = server.commands.entry(id).full_name == "publish"
+        && argv.get(1) == Some(&HELLO_CHANNEL)
+        && server.sentinel.is_none();
+    if is_hello && !may_change_master(&server.acl, user) && !user.allows_by_channel_name(&request, HELLO_CHANNEL) {
+        return Err(Denied::Channel(1));
+    }
+    Ok(())
+}
+
+/// Whether the user may run REPLICAOF or SLAVEOF, as the user of a sentinel must.
+fn may_change_master(acl: &Acl, user: &User) -> bool {
+    let mut commands = ["replicaof", "slaveof"].into_iter().filter_map(|name| acl.catalog.find(name.as_bytes()));
+    commands.any(|command| user.check(&Request { command, ..Request::default() }).is_ok())
 }
 
 /// The error reply to a request that is denied.
