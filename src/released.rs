@@ -171,6 +171,14 @@ pub mod server {
     pub mod client {
         pub use russet_server::server::client::*;
 
+        /// See [`russet_server::server::client::tracking`].
+        pub mod tracking {
+            pub use russet_server::server::client::tracking::*;
+
+            #[doc(hidden)]
+            pub use russet_server::released::invalidate;
+        }
+
         /// See [`russet_server::server::client::wake`].
         pub mod wake {
             pub use russet_server::server::client::wake::*;

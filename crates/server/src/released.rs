@@ -6,11 +6,14 @@ use russet_core::released::{Account, parts_of};
 use russet_data::released::EvictionPolicy;
 
 use crate::dispatch::memory;
+use crate::keyspace::DbIndex;
+use crate::server::client::tracking;
 use crate::server::ext::ServerExt;
 use crate::server::memory::{Budget, Memory, Usage};
 use crate::server::metrics::Metrics;
 use crate::server::{ClientId, ClientIndex, Clients, Outcome, Server, ShutdownRequest, WaitReason};
 use crate::service::shutdown;
+use crate::tracking::{Broadcast, PrefixChanges, Reader, Tracking};
 
 /// The accounts that grow with writes, and delay writers instead of discarding anything.
 pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
@@ -60,6 +63,28 @@ impl Budget {
     pub fn is_near(&self, account: Account) -> bool {
         self.is_reached(account.into())
     }
+}
+
+#[doc(hidden)]
+impl Tracking {
+    /// `note_change_in` for database 0.
+    pub fn note_change(&mut self, key: &[u8], by: Option<Reader>) {
+        self.note_change_in(DbIndex(0), key, by);
+    }
+
+    /// `take_changes` without the databases.
+    pub fn take_broadcasts(&mut self) -> Vec<Broadcast> {
+        let broadcast = |PrefixChanges { readers, changed }| Broadcast {
+            readers,
+            changed: changed.into_iter().map(|(key, change)| (key, change.by)).collect(),
+        };
+        self.take_changes().into_iter().map(broadcast).collect()
+    }
+}
+
+/// `invalidate_in` for database 0.
+pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
+    tracking::invalidate_in(server, DbIndex(0), key, by);
 }
 
 /// The eviction policy in force; None for `noeviction`.

@@ -728,3 +728,168 @@ fn client_filters_can_be_negated() {
          (error) ERR syntax error",
     );
 }
+
+#[test]
+fn a_broadcast_names_only_keys_that_the_user_may_read() {
+    check3(
+        "!proxy ends: tracking is not supported there
+         > ACL SETUSER shop on nopass ~shop:* %W~log:* +@all -@admin (%R~price:*)
+         OK
+         b> AUTH shop any
+         OK
+         b> CLIENT TRACKING ON BCAST
+         OK
+         c> AUTH shop any
+         OK
+         c> CLIENT TRACKING ON BCAST NOLOOP
+         OK
+         d> CLIENT TRACKING ON BCAST
+         OK
+         > SET payroll:1 x
+         OK
+         < d >[invalidate [payroll:1]]
+         > MSET log:1 x payroll:2 x price:1 x shop:001 x
+         OK
+         < b >[invalidate [price:1 shop:001]]
+         < c >[invalidate [price:1 shop:001]]
+         < d >[invalidate [log:1 payroll:2 price:1 shop:001]]
+         c> SET shop:2 x
+         OK
+         < b >[invalidate [shop:2]]
+         > FLUSHALL
+         OK
+         < b >[invalidate (nil)]
+         < c >[invalidate (nil)]",
+    );
+}
+
+#[test]
+fn a_broadcast_follows_the_current_user_and_its_rules() {
+    check3(
+        "!proxy ends: tracking is not supported there
+         > ACL SETUSER shop on nopass ~a +@all
+         OK
+         b> CLIENT TRACKING ON BCAST
+         OK
+         b> AUTH shop any
+         OK
+         > MSET a 1 b 1
+         OK
+         < b >[invalidate [a]]
+         > ACL SETUSER shop resetkeys ~b
+         OK
+         > MSET a 2 b 2
+         OK
+         < b >[invalidate [b]]
+         b> AUTH default any
+         OK
+         > MSET a 3 b 3
+         OK
+         < b >[invalidate [a b]]",
+    );
+}
+
+#[test]
+fn a_redirected_broadcast_is_filtered_for_the_tracking_client() {
+    check(
+        "!proxy ends: tracking is not supported there
+         > ACL SETUSER shop on nopass ~a +@all
+         OK
+         s> SUBSCRIBE __redis__:invalidate
+         [subscribe __redis__:invalidate (int) 1]
+         b> AUTH shop any
+         OK
+         b> CLIENT TRACKING ON BCAST REDIRECT $s
+         OK
+         > MSET a 1 b 1
+         OK
+         < s [message __redis__:invalidate [a]]",
+    );
+}
+
+#[test]
+fn a_broadcast_omits_keys_of_databases_that_the_user_may_not_use() {
+    check3(
+        "!proxy ends: tracking is not supported there
+         !reference ends: it has no rules for databases
+         > ACL SETUSER tenant on nopass ~* db=1 +@all
+         OK
+         b> AUTH tenant any
+         OK
+         b> CLIENT TRACKING ON BCAST
+         OK
+         > MULTI
+         OK
+         > MSET both 1 other 1
+         QUEUED
+         > SELECT 1
+         QUEUED
+         > MSET both 1 own 1
+         QUEUED
+         > EXEC
+         [OK OK OK]
+         < b >[invalidate [both own]]",
+    );
+}
+
+#[test]
+fn a_change_within_a_transaction_is_broadcast_under_the_rules_of_its_time() {
+    check3(
+        "!proxy ends: tracking is not supported there
+         > ACL SETUSER shop on nopass ~a ~b +@all
+         OK
+         b> AUTH shop any
+         OK
+         b> CLIENT TRACKING ON BCAST
+         OK
+         > MULTI
+         OK
+         > MSET a 1 c 1
+         QUEUED
+         > ACL SETUSER shop resetkeys ~c ~d
+         QUEUED
+         > MSET b 1 d 1
+         QUEUED
+         > EXEC
+         [OK OK OK]
+         < b >[invalidate [a]]
+         < b >[invalidate [d]]",
+    );
+}
+
+#[test]
+fn a_change_is_broadcast_before_the_client_loses_access_in_the_same_turn() {
+    for change in [
+        "AUTH nobody any",
+        "HELLO 3 AUTH nobody any",
+        "ACL SETUSER shop resetroles",
+        "ACL SETROLE reader resetkeys",
+        "ACL LOAD",
+    ] {
+        let mut node = TestNode::new(&[("aclfile", "/users.acl")]);
+        node.host.disk.put("/users.acl".as_ref(), b"user shop on nopass +@all\n");
+        run(
+            &mut node,
+            "> ACL SETROLE reader ~* +@all
+             OK
+             > ACL SETUSER shop on nopass +@all role=reader
+             OK
+             > ACL SETUSER nobody on nopass
+             OK
+             > HELLO 3 AUTH shop any
+             ...
+             > CLIENT TRACKING ON BCAST
+             OK",
+        );
+        node.send("a", format!("SET k 1\r\n{change}\r\n").as_bytes());
+        run(
+            &mut node,
+            "< a OK
+             < a >[invalidate [k]]
+             < a ...
+             b> SET k 2
+             OK",
+        );
+        assert_eq!(node.read("a"), None, "{change}");
+    }
+}

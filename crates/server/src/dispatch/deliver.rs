@@ -13,7 +13,7 @@ pub use crate::server::client::messages::{check_output_limit, note_output, note_
 use crate::server::client::messages::{publish, quoted, send};
 use crate::server::client::tracking;
 use crate::server::client::watch::{Watched, WatchedKey, Watches};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server};
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;
@@ -67,13 +67,34 @@ pub(super) fn send_pending_invalidations(server: &mut Server, acting: Option<Cli
         while flushed_at.next_if(|&flushed_at| flushed_at <= at).is_some() {
             tracking::invalidate_all(server);
         }
-        if let Some(Touched { key, by_client, .. }) = touched.get(at) {
+        if let Some(Touched { db, key, by_client }) = touched.get(at) {
             let by = if *by_client { acting } else { None };
-            tracking::invalidate(server, key, by);
+            tracking::invalidate_in(server, *db, key, by);
         }
     }
     server.keyspace.events.touched_told = touched.len();
     server.keyspace.events.touched = touched;
+}
+
+/// Sends the pending broadcast invalidations if this command can change the keys that a tracking client may read.
+/// Otherwise the new permissions would filter earlier changes, and the client would keep a stale copy.
+pub(super) fn broadcast_before_acl_change(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
+    let is_subscribed =
+        || server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::TRACKING_BCAST));
+    let changes_permissions = match server.commands.entry(id).full_name.as_str() {
+        "acl|load" | "acl|setrole" | "acl|setuser" => true,
+        "auth" => is_subscribed(),
+        "hello" => is_subscribed() && argv.iter().any(|arg| arg.eq_ignore_ascii_case(b"auth")),
+        _ => false,
+    };
+    if !changes_permissions {
+        return;
+    }
+    // The earlier commands of a transaction have not reported their changes yet. Those of a parked script must wait.
+    if server.scripting.parked.is_none() {
+        send_pending_invalidations(server, None);
+    }
+    tracking::broadcast(server);
 }
 
 /// Propagates the deletion of keys that the server deleted by itself. The deletions precede the command that found the

@@ -200,6 +200,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         // is sent.
         tracking::forget_beyond_limit(server);
         deliver::after_command(server);
+        deliver::broadcast_before_acl_change(server, index, id, argv);
     }
     let Some(client) = server.clients.at(index) else { return Verdict::Stop };
     if client.flags.has(ClientFlags::CLOSING) {

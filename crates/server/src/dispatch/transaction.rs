@@ -88,6 +88,9 @@ fn run_commands(
             write_error(server, index, &why);
             continue;
         }
+        if server.tracking.clients > 0 {
+            deliver::broadcast_before_acl_change(server, index, queued.id, &argv);
+        }
         match call::call(server, index, queued.id, &argv, &[], call::Mode::Transaction) {
             Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use russet_core::internal::Table;
+use smallvec::SmallVec;
 
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
+use crate::keyspace::DbIndex;
 use crate::storage::alloc::good_size;
 
 /// A tracking client, identified by its client ID.
@@ -26,8 +28,22 @@ const SWEEP_KEYS: usize = 32;
 #[derive(Debug, Default)]
 struct Prefix {
     readers: BTreeSet<Reader>,
-    /// Changed keys, each with the client that changed it. None if several clients did, or the server itself.
-    changed: BTreeMap<Vec<u8>, Option<Reader>>,
+    changed: BTreeMap<Vec<u8>, Change>,
+}
+
+/// The changes of one key name since the last broadcast.
+#[derive(Debug)]
+pub(crate) struct Change {
+    /// The client that changed the key. None if several clients did, or the server itself.
+    pub(crate) by: Option<Reader>,
+    /// The databases in which the key has changed, which determine the users who may see its name.
+    pub(crate) dbs: SmallVec<[DbIndex; 4]>,
+}
+
+/// The pending changes under one prefix, and the clients that have subscribed to it.
+pub(crate) struct PrefixChanges {
+    pub(crate) readers: Vec<Reader>,
+    pub(crate) changed: BTreeMap<Vec<u8>, Change>,
 }
 
 /// A pending invalidation for the readers of a prefix.
@@ -220,29 +236,32 @@ impl Tracking {
     }
 
     /// Records a changed key for the next broadcast. `by` is the client that changed it, if any.
-    pub fn note_change(&mut self, key: &[u8], by: Option<Reader>) {
+    pub(crate) fn note_change_in(&mut self, db: DbIndex, key: &[u8], by: Option<Reader>) {
         let Tracking { prefixes, lengths, changed, .. } = self;
         for prefix in lengths.keys().filter_map(|&length| key.get(..length)) {
             let Some(known) = prefixes.get_mut(prefix) else { continue };
             if known.changed.is_empty() {
                 changed.insert(prefix.to_vec());
             }
-            let all = known.changed.entry(key.to_vec()).or_insert(by);
-            if *all != by {
-                *all = None;
+            let change = known.changed.entry(key.to_vec()).or_insert_with(|| Change { by, dbs: SmallVec::new() });
+            if change.by != by {
+                change.by = None;
+            }
+            if !change.dbs.contains(&db) {
+                change.dbs.push(db);
             }
         }
     }
 
     /// Takes the pending broadcast invalidations.
-    pub fn take_broadcasts(&mut self) -> Vec<Broadcast> {
+    pub(crate) fn take_changes(&mut self) -> Vec<PrefixChanges> {
         if self.changed.is_empty() {
             return Vec::new();
         }
         let broadcast = |name: Vec<u8>| {
             let prefix = self.prefixes.get_mut(&name)?;
-            let changed = std::mem::take(&mut prefix.changed).into_iter().collect();
-            Some(Broadcast { readers: prefix.readers.iter().copied().collect(), changed })
+            let changed = std::mem::take(&mut prefix.changed);
+            Some(PrefixChanges { readers: prefix.readers.iter().copied().collect(), changed })
         };
         std::mem::take(&mut self.changed).into_iter().filter_map(broadcast).collect()
     }

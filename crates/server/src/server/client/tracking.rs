@@ -1,12 +1,13 @@
 //! The server's side of CLIENT TRACKING: each client's options, the keys it has read, and the invalidation messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::acl::User;
 use crate::base::commit::CommitEpoch;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{DbIndex, Keyspace};
 use crate::spec::{Categories, Flags};
 use crate::time_share;
-use crate::tracking::Tracking;
+use crate::tracking::{Change, PrefixChanges, Tracking};
 
 use super::messages;
 use crate::server::table::CommandId;
@@ -161,12 +162,12 @@ pub fn forget_beyond_limit(server: &mut Server) {
 }
 
 /// Handles the change of a key. `by` is the client that changed it.
-pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
+pub(crate) fn invalidate_in(server: &mut Server, db: DbIndex, key: &[u8], by: Option<ClientId>) {
     // A client does not know which keys its script changed, so it receives broadcast invalidations for them even with
     // NOLOOP.
     let knows =
         |id: &ClientId| !server.clients.get_mut(*id).is_some_and(|client| client.flags.has(ClientFlags::SCRIPT));
-    server.tracking.note_change(key, by.filter(knows).map(|id| id.0));
+    server.tracking.note_change_in(db, key, by.filter(knows).map(|id| id.0));
     for reader in server.tracking.take_readers(key) {
         let id = ClientId(reader);
         let Some(client) = server.clients.get_mut(id) else { continue };
@@ -197,21 +198,36 @@ pub fn invalidate_all(server: &mut Server) {
     }
 }
 
-/// At the end of a turn: sends the messages of broadcast mode.
+/// Sends the messages of broadcast mode, at the end of a turn or before permissions change. A client learns only the
+/// names of keys that its user may read. With REDIRECT, the user of the tracking client counts, not the receiver's.
 pub fn broadcast(server: &mut Server) {
-    for broadcast in server.tracking.take_broadcasts() {
-        for &reader in &broadcast.readers {
+    for PrefixChanges { readers, changed } in server.tracking.take_changes() {
+        // The clients of one user share a list, so that the rules are evaluated once for each user and key.
+        let mut visible_by_user = BTreeMap::new();
+        for reader in readers {
             let id = ClientId(reader);
-            let no_loop = server.clients.get_mut(id).and_then(|client| client.tracking.as_ref());
-            let Some(no_loop) = no_loop.map(|options| options.no_loop) else { continue };
-            let is_wanted = |by: &Option<u64>| !(no_loop && *by == Some(reader));
+            let Some(client) = server.clients.get(id) else { continue };
+            let Some(options) = &client.tracking else { continue };
+            let Some(user) = server.acl.user(&client.user) else { continue };
+            let visible = visible_by_user.entry(user.name.clone()).or_insert_with(|| visible_changes(user, &changed));
+            let is_wanted = |change: &Change| !(options.no_loop && change.by == Some(reader));
             let keys: Vec<&[u8]> =
-                broadcast.changed.iter().filter(|(_, by)| is_wanted(by)).map(|(key, _)| key.as_slice()).collect();
+                visible.iter().filter(|(_, change)| is_wanted(change)).map(|(key, _)| *key).collect();
             if !keys.is_empty() {
                 send_invalidation(server, id, Some(&keys));
             }
         }
     }
+}
+
+/// The changes of keys that the user may read.
+fn visible_changes<'a>(user: &User, changed: &'a BTreeMap<Vec<u8>, Change>) -> Vec<(&'a [u8], &'a Change)> {
+    let is_truncated = false;
+    changed
+        .iter()
+        .map(|(key, change)| (key.as_slice(), change))
+        .filter(|(key, change)| change.dbs.iter().any(|db| user.may_see_key(db.0.into(), key, is_truncated)))
+        .collect()
 }
 
 /// Sends an invalidation of `keys` to a client, or to the client that it redirects to. None means all keys.
