@@ -21,6 +21,7 @@ mod package;
 mod process;
 mod quick_build;
 mod replication;
+mod roles;
 mod sentinel;
 #[cfg(target_os = "linux")]
 mod shared_faults;

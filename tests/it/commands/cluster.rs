@@ -1019,3 +1019,25 @@ fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
         }
     }
 }
+
+#[test]
+fn a_script_cannot_call_a_command_that_changes_the_role() {
+    for request in [
+        "CLUSTER REPLICATE NO ONE",
+        "CLUSTER FAILOVER TAKEOVER",
+        "CLUSTER RESET",
+        "REPLICAOF NO ONE",
+        "SLAVEOF NO ONE",
+        "FAILOVER",
+        "PSYNC ? -1 FAILOVER",
+    ] {
+        check_with(
+            CLUSTER,
+            &format!(
+                "!reference ends: it allows CLUSTER REPLICATE and CLUSTER FAILOVER
+                 > EVAL \"return redis.call(unpack(ARGV))\" 0 {request}
+                 (error) ERR This Redis command is not allowed from script..."
+            ),
+        );
+    }
+}

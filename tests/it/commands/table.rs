@@ -127,11 +127,17 @@ fn command_metadata_equals_that_of_the_reference_servers() {
             }
             None => wrong.push(format!("{name}: no such command")),
             Some(theirs) if is_sketch(&name) && without_permissions(theirs) == without_permissions(&ours) => {}
+            Some(theirs) if changes_role(&name) && *theirs == ours.replace(" noscript", "") => {}
             Some(theirs) if *theirs != ours => wrong.push(format!("  ours: {ours}\ntheirs: {theirs}")),
             Some(_) => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The commands that the reference servers allow in scripts, although they change a node's role.
+fn changes_role(name: &str) -> bool {
+    matches!(name, "cluster|failover" | "cluster|replicate")
 }
 
 fn is_sketch(name: &str) -> bool {

@@ -71,7 +71,7 @@ pub(super) const CLUSTER_FAILOVER: Command = Command {
         group: Group::Cluster,
         complexity: "O(1)",
         summary: "Starts a manual failover that promotes this replica.",
-        flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
+        flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[oneof("options", &[token("force", "FORCE"), token("takeover", "TAKEOVER")]).optional()],
         ..INFO
     },
@@ -170,7 +170,7 @@ pub(super) const CLUSTER_REPLICATE: Command = Command {
         group: Group::Cluster,
         complexity: "O(1)",
         summary: "Makes this node a replica of a master.",
-        flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
+        flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("node-id")],
         ..INFO
     },

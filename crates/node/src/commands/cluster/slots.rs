@@ -3,8 +3,8 @@
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
-use crate::cluster::SlotAction;
 use crate::cluster::node::MYSELF;
+use crate::cluster::{Cluster, SlotAction};
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
@@ -365,6 +365,11 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let client = cx.client;
     let has_keys = setslot::has_keys(&server.keyspace, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
+    let is_last_slot = gives_away_last_slot(cluster_of(cx)?, slot, action);
+    let becomes_replica = is_last_slot && cx.server.config.cluster_allow_replica_migration;
+    if becomes_replica && cx.client().flags.has(ClientFlags::SCRIPT) {
+        return Err(CommandError::err("A script cannot give away the last slot, which makes this node a replica"));
+    }
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);
     }
@@ -390,6 +395,13 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     // closes. Resharding is much faster if only ownership claims wait for the disk.
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Whether the action assigns this master's only slot to another node.
+fn gives_away_last_slot(cluster: &Cluster, slot: Slot, action: SlotAction) -> bool {
+    let nodes = cluster.nodes();
+    let is_last = nodes.owner(slot) == Some(MYSELF) && nodes.myself().slot_count == 1;
+    is_last && action.owner().is_some_and(|owner| owner != MYSELF)
 }
 
 /// Splits a trailing `TIMEOUT ms` off CLUSTER SETSLOT. The timeout is how long the client waits for the replicas.
