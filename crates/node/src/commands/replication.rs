@@ -67,7 +67,7 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
         if cx.server.is_replica() {
             replica::promote(cx.server);
             cx.server.config.replicaof = Default::default();
-            log::notice("MASTER MODE enabled (user request)");
+            log_role_request(cx, "MASTER MODE enabled");
         }
         cx.reply.ok();
         return Ok(Outcome::Done);
@@ -89,9 +89,14 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
         master.is_operators_choice = is_operator;
     }
     cx.server.config.replicaof = crate::config::ReplicaOf { host: host.as_str().into(), port };
-    log::notice(&format!("REPLICAOF {host}:{port} enabled (user request)"));
+    log_role_request(cx, &format!("REPLICAOF {}:{port} enabled", host.escape_debug()));
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Logs which client has requested a change of role. The caller escapes any part of `event` that the client chose.
+pub(super) fn log_role_request(cx: &mut ServerContext<'_>, event: &str) {
+    log::notice(&format!("{event} (user request from '{}')", cx.client().log_identity()));
 }
 
 const FAILOVER: Command = Command {
@@ -164,6 +169,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         if !is_failing_over {
             return Err(CommandError::err("No failover in progress."));
         }
+        log_role_request(cx, "FAILOVER ABORT accepted");
         failover::abort(cx.server, "Failover manually aborted");
         cx.reply.ok();
         return Ok(Outcome::Done);
@@ -183,6 +189,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
     if options.target.is_some() && !failover::is_known(cx.server, options.target.as_ref()) {
         return Err(CommandError::err("FAILOVER target HOST and PORT is not a replica."));
     }
+    log_role_request(cx, "FAILOVER accepted");
     failover::begin(cx.server, options.target, options.timeout_ms.unwrap_or(0), options.force);
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -199,7 +206,9 @@ fn force_takeover(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.server.is_replica() {
         replica::promote(cx.server);
         cx.server.config.replicaof = Default::default();
-        log::notice("MASTER MODE enabled (user request)");
+        log_role_request(cx, "MASTER MODE enabled");
+    } else {
+        log_role_request(cx, "FAILOVER TAKEOVER accepted");
     }
     sync_replication::force(cx.server.sync_replication.as_deref_mut());
     cx.reply.ok();
@@ -450,7 +459,7 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
         sync.is_successor = true;
     }
     cx.server.config.replicaof = Default::default();
-    log::notice("MASTER MODE enabled (failover request)");
+    log::notice(&format!("MASTER MODE enabled (failover request from '{}')", cx.client().log_identity()));
     Ok(())
 }
 

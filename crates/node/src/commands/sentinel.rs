@@ -399,6 +399,9 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         _ => return Err(CommandError::err("Unknown failover option specified")),
     };
     let begun = sentinel(cx)?.force_failover(name, reason);
+    if begun.is_ok() {
+        replication::log_role_request(cx, &format!("SENTINEL FAILOVER {} accepted", name.escape_ascii()));
+    }
     apply_outputs(cx.server);
     begun.map_err(|refusal| match refusal {
         FailoverRefusal::NoSuchMaster => no_such_master(),

@@ -51,6 +51,10 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
     }
+    // A master may fail over before it exits, so this is a request for a change of role too.
+    if let Some(client) = index.and_then(|index| server.clients.get_at(index)) {
+        log::notice(&format!("SHUTDOWN accepted (user request from '{}')", client.log_identity()));
+    }
     if !request.now && server.shutdown_wait.is_none() {
         begin_wait_if_needed(server, request);
     }

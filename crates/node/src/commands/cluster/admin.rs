@@ -8,6 +8,7 @@ use super::{check_count, cluster_of, done};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
+use crate::commands::replication::log_role_request;
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
@@ -100,6 +101,12 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
     if is_stuck || how == Failover::Takeover && cx.server.is_replica() {
         sync_replication::force(cx.server.sync_replication.as_deref_mut());
     }
+    let event = match how {
+        Failover::Agreed => "CLUSTER FAILOVER accepted",
+        Failover::Force => "CLUSTER FAILOVER FORCE accepted",
+        Failover::Takeover => "CLUSTER FAILOVER TAKEOVER accepted",
+    };
+    log_role_request(cx, event);
     done(cx)
 }
 
@@ -181,10 +188,14 @@ fn replicate(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = cx.argv[2];
     let has_keys = cx.server.keyspace.total_keys() > 0;
     match &cx.argv[3..] {
-        [] => cluster_of(cx)?.replicate(now, id, has_keys)?,
+        [] => {
+            cluster_of(cx)?.replicate(now, id, has_keys)?;
+            log_role_request(cx, &format!("CLUSTER REPLICATE {} accepted", id.escape_ascii()));
+        }
         [one] if id.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => {
             if cluster_of(cx)?.nodes().myself().is_replica() {
                 cluster_of(cx)?.leave_shard(now);
+                log_role_request(cx, "CLUSTER REPLICATE NO ONE accepted");
                 replica::drop_copy(cx.server);
             }
         }
@@ -220,6 +231,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let cluster = cluster_of(cx)?;
     let was_replica = cluster.nodes().myself().is_replica();
     cluster.reset(now, is_hard, has_keys)?;
+    log_role_request(cx, if is_hard { "CLUSTER RESET HARD accepted" } else { "CLUSTER RESET SOFT accepted" });
     for client in proxy::handle_reset(&mut cx.server.proxy) {
         cx.server.close_client(client, true);
     }

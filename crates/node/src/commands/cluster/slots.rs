@@ -5,6 +5,7 @@ use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::cluster::node::MYSELF;
 use crate::cluster::{Cluster, SlotAction};
+use crate::commands::replication::log_role_request;
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
@@ -369,6 +370,9 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let becomes_replica = is_last_slot && cx.server.config.cluster_allow_replica_migration;
     if becomes_replica && cx.client().flags.has(ClientFlags::SCRIPT) {
         return Err(CommandError::err("A script cannot give away the last slot, which makes this node a replica"));
+    }
+    if becomes_replica {
+        log_role_request(cx, "CLUSTER SETSLOT of the last slot accepted");
     }
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);

@@ -165,7 +165,7 @@ impl MainLoop {
             match address {
                 Ok(address) => self.connect_to(id, SocketAddr::new(address, port), &host, is_tls),
                 Err(error) => {
-                    let text = format!("Unable to look up the address of {host}: {}", reason(&error));
+                    let text = format!("Unable to look up the address of {}: {}", host.escape_debug(), reason(&error));
                     // Bus hostnames may be resolvable only by clients, and are retried constantly, so log at a lower
                     // level.
                     if id.owner == LinkOwner::Bus {

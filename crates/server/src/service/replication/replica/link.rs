@@ -64,7 +64,7 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     let Some(master) = &mut server.replication.master else { return };
     let Some(link) = master.begin_connecting(now, number) else { return };
     server.replication.links_made += 1;
-    log::limited_notice(&format!("Connecting to MASTER {}:{}", master.host, master.port));
+    log::limited_notice(&format!("Connecting to MASTER {}:{}", master.host.escape_debug(), master.port));
     log::limited_notice("MASTER <-> REPLICA sync started");
     let is_tls = server.config.tls_replication;
     server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
