@@ -385,3 +385,30 @@ fn maxmemory_can_be_a_percentage_of_the_process_limit() {
     assert_eq!(node.ask("CONFIG SET maxmemory 100mb process-memory-limit 1gb"), "OK");
     assert_eq!(field(&mut node, "maxmemory"), (100 * MB).to_string());
 }
+
+#[test]
+fn hot_key_sketches_are_not_data() {
+    let mut node = new_node(&[]);
+    let read_missing_keys = |node: &mut TestNode, keys: std::ops::Range<usize>| {
+        for key in keys {
+            node.ask(&format!("TYPE {key:0128}"));
+        }
+    };
+    read_missing_keys(&mut node, 0..1);
+    let before = node.node.server.memory_usage();
+    // A session samples every request. The keys fill its sketch, and those of two periods.
+    assert_eq!(node.ask("HOTKEYS START METRICS 1 NET"), "OK");
+    read_missing_keys(&mut node, 0..1000);
+    node.advance_ms(31_000);
+    read_missing_keys(&mut node, 1000..2500);
+    let full = node.node.server.memory_usage();
+    assert!(full.data.abs_diff(before.data) < 32 << 10, "{before:?} {full:?}");
+    assert!(full.of(Account::CommandLog) > 400 << 10, "{full:?}");
+
+    for request in ["HOTKEYS STOP", "HOTKEYS RESET"] {
+        assert_eq!(node.ask(request), "OK");
+    }
+    node.advance_ms(61_000);
+    node.ask("INFO hotkeys");
+    assert!(account(&node, Account::CommandLog) <= before.of(Account::CommandLog));
+}

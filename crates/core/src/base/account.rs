@@ -30,7 +30,7 @@ pub enum Account {
     Queries,
     /// Lua states and the sources of scripts.
     Scripts,
-    /// The slow log, the logs of large requests and replies, and the ACL log.
+    /// The slow log, the logs of large requests and replies, the ACL log, and the samples of hot keys.
     CommandLog,
     /// Requests and responses of the web console.
     Http,

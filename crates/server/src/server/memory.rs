@@ -254,6 +254,7 @@ impl Server {
         add(Account::Pushes, clients.pushes);
         add(Account::Scripts, self.scripting.allocated_bytes());
         add(Account::CommandLog, self.metrics.commandlog.memory_bytes() + self.acl.log.memory_bytes());
+        add(Account::CommandLog, self.metrics.hotkeys.memory_bytes());
         add(Account::Compression, self.keyspace.compression.memory_bytes());
         add(Account::Http, CONSOLE_BYTES.load(Ordering::Relaxed));
         let working = accounts.iter().sum();

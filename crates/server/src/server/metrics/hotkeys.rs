@@ -15,6 +15,7 @@ use crate::base::time::{MonoTime, Now};
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::server::metrics::Metrics;
+use crate::storage::alloc;
 
 use super::slot_stats;
 use crate::server::{CommandId, Server};
@@ -47,6 +48,8 @@ pub struct Sketch {
     /// The tracked keys, indexed by hash.
     keys: BTreeMap<u64, HotKey>,
     totals: [u64; 2],
+    /// The memory that `add` has allocated for `keys`.
+    memory_bytes: usize,
 }
 
 impl Sketch {
@@ -62,10 +65,13 @@ impl Sketch {
             }
             return;
         }
-        if self.keys.len() >= KEYS_MAX {
-            self.drop_colder_half();
-        }
-        self.keys.insert(hash, HotKey { key: key[..key.len().min(KEY_BYTES_MAX)].into(), db, weights });
+        let ((), added_bytes) = alloc::measure(|| {
+            if self.keys.len() >= KEYS_MAX {
+                self.drop_colder_half();
+            }
+            self.keys.insert(hash, HotKey { key: key[..key.len().min(KEY_BYTES_MAX)].into(), db, weights });
+        });
+        self.memory_bytes = self.memory_bytes.saturating_add_signed(added_bytes as isize);
     }
 
     /// Drops the keys whose combined share of the two metrics is at most the median.
@@ -220,6 +226,13 @@ impl HotKeys {
     /// Samples the next request, because the configuration or a session has changed.
     pub fn look_again(&mut self) {
         self.left = 1;
+    }
+
+    /// The memory of all sketches.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let session_bytes = self.session.as_ref().map_or(0, |session| session.keys.memory_bytes);
+        self.periods[0].memory_bytes + self.periods[1].memory_bytes + session_bytes
     }
 
     fn rotate_periods(&mut self, now: MonoTime) {
