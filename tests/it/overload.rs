@@ -415,3 +415,21 @@ fn keys_expire_in_a_database_that_was_empty_before() {
         assert_eq!(field(&mut node, "expired_keys"), round as u64 + 1, "{change}");
     }
 }
+
+#[test]
+fn a_queued_read_is_not_data_while_it_executes() {
+    russet::storage::alloc::count_from(0);
+    let mut node = overloaded(&[]);
+    let rest = format!(" v\r\n{}", format!("EXISTS {}\r\n", "k".repeat(1000)).repeat(60));
+    let index = node.client("writer");
+    node.node.receive(index, b"SET k");
+    drain(&mut node);
+    let maxmemory = node.node.server.memory_usage().data + rest.len() / 2;
+    assert_eq!(ask(&mut node, "operator", &format!("CONFIG SET maxmemory {maxmemory}")), "+OK");
+    node.node.receive(index, rest.as_bytes());
+    drain(&mut node);
+    assert_eq!(node.read("writer").as_deref(), Some("OK"));
+    node.advance_ms(1000);
+    let input_bytes = node.node.server.memory_usage().of(russet::base::account::Account::ClientInput);
+    assert!(input_bytes < rest.len(), "{input_bytes}");
+}

@@ -28,6 +28,7 @@ russet_core::workspace_methods! {
     }
     ClientMethods for Client {
         fn awaits_exit(self: &Self) -> bool;
+        fn finish_queued_read(self: &mut Self);
         fn is_near_query_limit(self: &Self, limit: u64) -> bool;
         fn log_identity(self: &Self) -> String;
     }

@@ -347,7 +347,9 @@ impl Node {
             self.execute_input(index, &read);
         }
         self.scheduler.serving = None;
-        self.server.clients.at(index).map_or(0, |client| client.out.len().saturating_sub(output_before))
+        let Some(client) = self.server.clients.at(index) else { return 0 };
+        client.finish_queued_read();
+        client.out.len().saturating_sub(output_before)
     }
 
     /// Measures the queueing delay, and decides whether the next turn queues all input.

@@ -19,6 +19,8 @@ pub struct Queued {
     /// When the read that is being executed arrived.
     pub executing: Option<Arrival>,
     bytes: usize,
+    /// The memory of the read that is being executed.
+    pub(super) executing_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -54,16 +56,26 @@ impl Client {
         self.queued.as_ref().map_or(0, |queued| queued.bytes)
     }
 
-    /// Takes the oldest queued read for execution.
+    /// Takes the oldest queued read for execution. It counts as the client's input until the next call, or until
+    /// `finish_queued_read`.
     pub fn pop_queued(&mut self) -> Option<Box<[u8]>> {
         let queued = self.queued.as_mut()?;
         let read = queued.reads.pop_front()?;
         queued.bytes -= read.memory_bytes();
         queued.executing = Some(read.arrival);
+        queued.executing_bytes = good_size(read.bytes.len());
         if queued.reads.is_empty() {
             self.flags = self.flags.without(ClientFlags::QUEUED);
         }
         Some(read.bytes)
+    }
+
+    /// Records that the result of `pop_queued` has been dropped.
+    #[inline]
+    pub(crate) fn finish_queued_read(&mut self) {
+        if let Some(queued) = &mut self.queued {
+            queued.executing_bytes = 0;
+        }
     }
 
     /// A copy of all input that has not been executed. None if the input is too long to examine (`EXAMINED_BYTES_MAX`),

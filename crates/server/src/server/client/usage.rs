@@ -101,7 +101,8 @@ impl Client {
         });
         let queued = if self.queued.is_some() { QUEUED_BYTES + self.queued_bytes() } else { 0 };
         let unfinished = input - waiting + multi;
-        let input = input + multi + queued;
+        let executing = self.queued.as_ref().map_or(0, |queued| queued.executing_bytes);
+        let input = input + multi + queued + executing;
         self.measure_output(ClientUsage { connection, input, unfinished, queued, ..ClientUsage::default() })
     }
 }
