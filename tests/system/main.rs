@@ -14,6 +14,7 @@ mod http;
 mod image;
 mod included_users;
 mod info_lines;
+mod lazyfree;
 mod load;
 mod logging;
 mod manual;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use russet_core::internal::contain_panic;
 
-use crate::base::account::{Account, Ledger};
+use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
 use crate::prelude::*;
-use crate::storage::{EntryRef, Object, OwnedEntry, Value};
+use crate::storage::{EntryRef, Object, OwnedEntry, Value, alloc};
 
 use super::DbState;
 use super::retention::Retention;
@@ -32,6 +32,18 @@ pub enum Waste {
     Db(Box<dyn Send>, u64),
     /// Any other value, together with the charge for its memory, and the number of keys that it represents.
     Other(Box<dyn Send>, u64),
+}
+
+/// The charge for a queued value. Drop it after the value.
+struct FreeingCharge {
+    _charge: Charge,
+}
+
+impl Drop for FreeingCharge {
+    fn drop(&mut self) {
+        // Freed bytes that are neither published nor charged would count as data.
+        alloc::publish_thread();
+    }
 }
 
 /// Collects copies of entries that outlive their command. When a `KeptEntry` is dropped, its copy is moved here to be
@@ -163,7 +175,8 @@ impl Garbage {
     /// Queues a value of about `bytes`, which from now on counts as working memory instead of data. It represents
     /// `keys` keys.
     pub fn push_sized(&mut self, value: impl Send + 'static, keys: u64, bytes: usize) {
-        self.push_other((value, self.retention.ledger().charge_to(Account::LazyFree, bytes)), keys);
+        let charge = FreeingCharge { _charge: self.retention.ledger().charge_to(Account::LazyFree, bytes) };
+        self.push_other((value, charge), keys);
     }
 
     /// As `push_sized`, for a value that is small or carries its own charge.
@@ -199,6 +212,8 @@ impl Waste {
         };
         // The keys count as freed even after a panic, because clients and eviction wait for that.
         drop(contain_panic(|| drop(self)));
+        // Whoever sees the count must also see the lower `used_memory`.
+        alloc::publish_thread();
         done.fetch_add(keys, Ordering::Release);
     }
 }

@@ -6,7 +6,6 @@ use std::sync::mpsc::{Sender, channel};
 
 use crate::config::Text;
 use crate::keyspace::lazyfree::Waste;
-use crate::storage::alloc;
 
 use super::affinity;
 
@@ -24,7 +23,6 @@ impl Freeing {
             while let Ok(wastes) = receiver.recv() {
                 for waste in wastes {
                     waste.free(&done);
-                    alloc::publish_thread();
                 }
             }
         })?;
