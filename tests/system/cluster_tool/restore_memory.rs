@@ -1,5 +1,7 @@
 //! A restore that passes its checks of memory finishes.
 
+use std::fmt::Display;
+
 use redis::InfoDict;
 use regex::Regex;
 
@@ -26,38 +28,54 @@ const EVICTING_POLICIES: [&str; 11] = [
     "allkeys-s3fifo",
 ];
 
-/// Each type and encoding, as Lua statements that write the key `k` with the number `n`. `text(length)` is random.
-const SHAPES: [(&str, &str); 29] = [
-    ("integer", "call('SET', k, n)"),
-    ("short string", "call('SET', k, text(30))"),
-    ("string", "call('SET', k, text(10000))"),
-    ("large string", "call('SET', k, text(300000))"),
-    ("hyperloglog", "for i = 1, 50 do call('PFADD', k, text(8)) end"),
-    ("packed list", "call('RPUSH', k, text(40), n, text(40))"),
-    ("quicklist", "for i = 1, 300 do call('RPUSH', k, text(100)) end"),
-    ("intset", "for i = 1, 20 do call('SADD', k, i * 2^33) end"),
-    ("packed set", "call('SADD', k, text(40), text(40))"),
-    ("set table", "for i = 1, 200 do call('SADD', k, text(70)) end"),
-    ("packed sorted set", "call('ZADD', k, 1.5, text(40), n, text(40))"),
-    ("sorted set tree", "for i = 1, 200 do call('ZADD', k, i, text(70)) end"),
-    ("packed hash", "call('HSET', k, 'title', text(20), 'tag', n % 50, 'price', n, 'vector', text(32))"),
-    ("hash table", "call('HSET', k, 'title', text(80) .. ' ' .. text(8), 'tag', text(8), 'price', n)"),
-    ("large hash", "for i = 1, 600 do call('HSET', k, text(8), text(40)) end"),
-    ("expiring fields", "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(20), 'price', n)"),
-    ("expiring table", "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(99), 'price', n)"),
-    ("stream", "for i = 1, 5 do call('XADD', k, '*', 'f', text(40)) end call('XGROUP', 'CREATE', k, 'g', 0)"),
-    ("array", "call('ARSET', k, n, text(40), 7) call('ARSET', k, 900000, 1)"),
-    ("vector set", "for i = 1, 20 do call('VADD', k, 'FP32', text(128), i) end"),
-    ("packed JSON", "call('JSON.SET', k, '$', cjson.encode({title = text(20), tag = text(8), price = n}))"),
-    ("JSON tree", "local t = {} for i = 1, 300 do t[text(8)] = text(40) end call('JSON.SET', k, '$', cjson.encode(t))"),
-    ("Bloom filter", "call('BF.ADD', k, n)"),
-    ("cuckoo filter", "call('CF.ADD', k, n)"),
-    ("count-min sketch", "call('CMS.INITBYDIM', k, 2000, 5) call('CMS.INCRBY', k, n, 1)"),
-    ("top-k", "call('TOPK.RESERVE', k, 10) call('TOPK.ADD', k, n)"),
-    ("t-digest", "call('TDIGEST.CREATE', k) call('TDIGEST.ADD', k, 1, 2, n)"),
-    ("time series", "call('TS.ADD', k, 1, n, 'LABELS', 'id', n, 'zone', n % 3)"),
-    ("suggestions", "for i = 1, 10 do call('FT.SUGADD', k, text(20), 1) end"),
-];
+/// Declares `SHAPES`, and a test of each.
+macro_rules! shapes {
+    ($($name:ident: $statements:literal,)*) => {
+        const SHAPES: &[(&str, &str)] = &[$((stringify!($name), $statements)),*];
+
+        mod a_restore_completes_or_is_refused {
+            $(
+                #[test]
+                fn $name() {
+                    super::check_shape(stringify!($name));
+                }
+            )*
+        }
+    };
+}
+
+// Each type and encoding, as Lua statements that write the key `k` with the number `n`. `text(length)` is random.
+shapes! {
+    integer: "call('SET', k, n)",
+    short_string: "call('SET', k, text(30))",
+    string: "call('SET', k, text(10000))",
+    large_string: "call('SET', k, text(300000))",
+    hyperloglog: "for i = 1, 50 do call('PFADD', k, text(8)) end",
+    packed_list: "call('RPUSH', k, text(40), n, text(40))",
+    quicklist: "for i = 1, 300 do call('RPUSH', k, text(100)) end",
+    intset: "for i = 1, 20 do call('SADD', k, i * 2^33) end",
+    packed_set: "call('SADD', k, text(40), text(40))",
+    set_table: "for i = 1, 200 do call('SADD', k, text(70)) end",
+    packed_sorted_set: "call('ZADD', k, 1.5, text(40), n, text(40))",
+    sorted_set_tree: "for i = 1, 200 do call('ZADD', k, i, text(70)) end",
+    packed_hash: "call('HSET', k, 'title', text(20), 'tag', n % 50, 'price', n, 'vector', text(32))",
+    hash_table: "call('HSET', k, 'title', text(80) .. ' ' .. text(8), 'tag', text(8), 'price', n)",
+    large_hash: "for i = 1, 600 do call('HSET', k, text(8), text(40)) end",
+    expiring_fields: "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(20), 'price', n)",
+    expiring_table: "call('HSETEX', k, 'EX', 99999, 'FIELDS', 2, 'title', text(99), 'price', n)",
+    stream: "for i = 1, 5 do call('XADD', k, '*', 'f', text(40)) end call('XGROUP', 'CREATE', k, 'g', 0)",
+    array: "call('ARSET', k, n, text(40), 7) call('ARSET', k, 900000, 1)",
+    vector_set: "for i = 1, 20 do call('VADD', k, 'FP32', text(128), i) end",
+    packed_json: "call('JSON.SET', k, '$', cjson.encode({title = text(20), tag = text(8), price = n}))",
+    json_tree: "local t = {} for i = 1, 300 do t[text(8)] = text(40) end call('JSON.SET', k, '$', cjson.encode(t))",
+    bloom_filter: "call('BF.ADD', k, n)",
+    cuckoo_filter: "call('CF.ADD', k, n)",
+    count_min_sketch: "call('CMS.INITBYDIM', k, 2000, 5) call('CMS.INCRBY', k, n, 1)",
+    top_k: "call('TOPK.RESERVE', k, 10) call('TOPK.ADD', k, n)",
+    t_digest: "call('TDIGEST.CREATE', k) call('TDIGEST.ADD', k, 1, 2, n)",
+    time_series: "call('TS.ADD', k, 1, n, 'LABELS', 'id', n, 'zone', n % 3)",
+    suggestions: "for i = 1, 10 do call('FT.SUGADD', k, text(20), 1) end",
+}
 
 const INDEXES: [&str; 2] = [
     "FT.CREATE hashes SCHEMA title TEXT SORTABLE tag TAG price NUMERIC \
@@ -81,6 +99,14 @@ struct Variant {
     has_ttls: bool,
     has_blessings: bool,
     has_indexes: bool,
+}
+
+impl Variant {
+    const COUNT: usize = 8;
+
+    fn numbered(number: usize) -> Variant {
+        Variant { has_ttls: number & 1 != 0, has_blessings: number & 2 != 0, has_indexes: number & 4 != 0 }
+    }
 }
 
 /// Separate processes, because templates are shared within a process.
@@ -143,6 +169,11 @@ fn smallest_limit(lab: &Lab, masters: &[u16], restore: &str) -> u64 {
     pattern.captures_iter(&refusal).map(bytes).max().expect("a figure") + (8 << 10)
 }
 
+/// The message of a failed assertion, with the target's `INFO memory`.
+fn failure(lab: &Lab, case: &str, what: impl Display) -> String {
+    format!("{case}: {what}\n{}", lab.call::<String>(TARGET, "INFO memory"))
+}
+
 /// Returns whether the restore has completed. Otherwise it must have been refused, and must have deleted nothing.
 fn completes_or_is_refused(lab: &Lab, keys: u64, maxmemory: u64, case: &str) -> bool {
     for line in ["FLUSHALL SYNC", "CONFIG SET maxmemory 0", "SET old 1", "BLESS SET old NO-EVICT"] {
@@ -153,13 +184,14 @@ fn completes_or_is_refused(lab: &Lab, keys: u64, maxmemory: u64, case: &str) -> 
     let output = lab.tool(&format!("{RESTORE} --json")).output().expect("the tool runs");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     if !output.status.success() {
-        assert!(lab.call::<bool>(TARGET, "EXISTS old"), "{case}, maxmemory {maxmemory}: {report}");
-        assert!(report.to_string().contains("raise maxmemory to"), "{case}, maxmemory {maxmemory}: {report}");
+        assert!(lab.call::<bool>(TARGET, "EXISTS old"), "{}", failure(lab, case, &report));
+        assert!(report.to_string().contains("raise maxmemory to"), "{}", failure(lab, case, &report));
         return false;
     }
     let count = |name: &str| report[name].as_u64().expect(name);
     // The marker counts as a key if it is evicted between two of the tool's queries.
-    assert!(keys.abs_diff(count("present_keys") + count("evicted_keys")) <= 1, "{case}, {keys} keys: {report}");
+    let restored_keys = count("present_keys") + count("evicted_keys");
+    assert!(keys.abs_diff(restored_keys) <= 1, "{}", failure(lab, case, format!("{keys} keys, but {report}")));
     true
 }
 
@@ -186,34 +218,32 @@ fn check_dataset(name: &str, statements: &str, variant: Variant, policies: &[&st
         lab.call::<()>(TARGET, &format!("CONFIG SET maxmemory-policy {policy}"));
         let completes = |maxmemory| completes_or_is_refused(&lab, keys, maxmemory, &case);
         let [at_half, at_same, at_more] = [1, 2, 3].map(|halves| completes(empty_bytes + dataset_bytes * halves / 2));
-        assert!(at_more, "{case}: refused with 1.5 times the memory");
-        assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys, "{case}");
+        assert!(at_more, "{}", failure(&lab, &case, "refused with 1.5 times the memory"));
+        assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys, "{}", failure(&lab, &case, "keys are missing"));
         if policy.starts_with("allkeys") && !variant.has_blessings {
-            assert!(at_half && at_same, "{case}: refused although every key can be evicted");
+            assert!(at_half && at_same, "{}", failure(&lab, &case, "refused although every key can be evicted"));
         }
-        assert!(
-            completes(smallest_limit(&lab, &[TARGET], RESTORE)),
-            "{case}: refused with the memory that it asked for"
-        );
+        let at_smallest = completes(smallest_limit(&lab, &[TARGET], RESTORE));
+        assert!(at_smallest, "{}", failure(&lab, &case, "refused with the memory that it asked for"));
     }
 }
 
-/// By default, each shape runs under `noeviction` and one other policy, and the variants and policies rotate.
-#[test]
-fn every_type_under_every_policy_is_restored_or_refused() {
-    let is_exhaustive = environment::text("RUSSET_TEST_ALL_RESTORES").is_some();
-    let all_policies = [&["noeviction"][..], &EVICTING_POLICIES].concat();
-    for (index, (name, statements)) in SHAPES.into_iter().enumerate() {
-        for bits in 0..8 {
-            let variant = Variant { has_ttls: bits & 1 != 0, has_blessings: bits & 2 != 0, has_indexes: bits & 4 != 0 };
-            if is_exhaustive {
-                check_dataset(name, statements, variant, &all_policies);
-            } else if bits == index % 8 {
-                let policy = EVICTING_POLICIES[index % EVICTING_POLICIES.len()];
-                check_dataset(name, statements, variant, &["noeviction", policy]);
-            }
+/// By default, a shape runs in one variant, under `noeviction` and one other policy. These rotate among the shapes.
+fn check_shape(name: &str) {
+    let index = SHAPES.iter().position(|shape| shape.0 == name).expect("a shape");
+    let statements = SHAPES[index].1;
+    if environment::text("RUSSET_TEST_ALL_RESTORES").is_some() {
+        let all_policies = [&["noeviction"][..], &EVICTING_POLICIES].concat();
+        for number in 0..Variant::COUNT {
+            check_dataset(name, statements, Variant::numbered(number), &all_policies);
         }
+        return;
     }
+    let policy = EVICTING_POLICIES[index % EVICTING_POLICIES.len()];
+    let mut variant = Variant::numbered(index % Variant::COUNT);
+    // Without TTLs, a volatile policy would only repeat the case of `noeviction`.
+    variant.has_ttls |= policy.starts_with("volatile");
+    check_dataset(name, statements, variant, &["noeviction", policy]);
 }
 
 #[test]
