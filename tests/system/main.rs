@@ -1,5 +1,7 @@
 //! Tests of real processes: servers, clusters, sentinels, the command line, packages and the manual's examples.
 
+#[cfg(target_os = "linux")]
+mod address_space;
 mod audit_log;
 mod check;
 mod cluster;

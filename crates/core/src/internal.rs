@@ -19,6 +19,7 @@ pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };
 pub use crate::resp::spelling::{TEMPLATE_HMSET, TEMPLATE_RESTORE, UNLINK_MOVED};
+pub use crate::storage::address_space::set_address_space_probe;
 pub use crate::storage::adoption::with_large_entry;
 pub use crate::storage::arena::{
     Advice, advance_decay, advise_data_arena, decay_idle_arenas, flush_thread_cache, keep_unused_pages, use_data_arena,

@@ -481,6 +481,21 @@ pub fn dirty_bytes() -> usize {
     0
 }
 
+/// The address space that the data arena has mapped, and that holds no allocation.
+#[cfg(not(any(miri, fuzzing)))]
+pub(super) fn reusable_data_bytes() -> usize {
+    // This refreshes all statistics.
+    allocator_stats();
+    let unused_pages = read_statistic(c"stats.arenas.0.pdirty") + read_statistic(c"stats.arenas.0.pmuzzy");
+    read_statistic(c"stats.arenas.0.retained") + unused_pages * PAGE_BYTES
+}
+
+/// Without jemalloc there are no arenas.
+#[cfg(any(miri, fuzzing))]
+pub(super) fn reusable_data_bytes() -> usize {
+    0
+}
+
 /// Gives unused pages back to the system (MEMORY PURGE).
 #[cfg(not(any(miri, fuzzing)))]
 pub fn purge() {

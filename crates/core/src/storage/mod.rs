@@ -3,6 +3,7 @@
 //! `types` and `keyspace`.
 #![allow(unsafe_code)]
 
+pub(crate) mod address_space;
 pub(crate) mod adoption;
 pub mod alloc;
 pub(crate) mod arena;

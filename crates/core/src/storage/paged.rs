@@ -7,9 +7,9 @@
 
 use std::alloc::{Layout, alloc_zeroed};
 
-use super::Shared;
 use super::mover::Mover;
 use super::prefetch::prefetch;
+use super::{Shared, address_space};
 
 /// The size of an extent. A 1 GiB array needs 1,024 allocations, and cloning it increments as many reference counts.
 pub const EXTENT_BYTES: usize = 1 << 20;
@@ -89,6 +89,9 @@ impl PagedBytes {
         if len <= SMALL_BYTES_MAX {
             let mut bytes = zeroed_slice(len).map_err(|_| no_memory)?;
             return fill(&mut bytes).map(|()| PagedBytes(Repr::Small(bytes)));
+        }
+        if !address_space::fits(len) {
+            return Err(no_memory);
         }
         let mut large = Large { len: 0, extents: Vec::new() };
         let mut buffer = vec![0; CHUNK_BYTES];

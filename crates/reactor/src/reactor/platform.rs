@@ -273,6 +273,22 @@ mod linux {
         second_field("/proc/meminfo").unwrap_or(0) * 1024
     }
 
+    /// How many more bytes the process may map below `RLIMIT_AS` and `RLIMIT_DATA`. None if it has neither limit.
+    pub fn mappable_bytes() -> Option<usize> {
+        let remainder = |resource, field: &str| {
+            let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+            // SAFETY: the pointer is to a live rlimit.
+            if unsafe { libc::getrlimit(resource, &mut limit) } != 0 || limit.rlim_cur == libc::RLIM_INFINITY {
+                return None;
+            }
+            let status = fs::read_to_string("/proc/self/status").ok()?;
+            let value = status.lines().find_map(|line| line.strip_prefix(field))?;
+            let mapped_kb: usize = value.split_whitespace().next()?.parse().ok()?;
+            Some(usize::try_from(limit.rlim_cur).ok()?.saturating_sub(mapped_kb * 1024))
+        };
+        [remainder(libc::RLIMIT_AS, "VmSize:"), remainder(libc::RLIMIT_DATA, "VmData:")].into_iter().flatten().min()
+    }
+
     fn second_field(path: &str) -> Option<usize> {
         fs::read_to_string(path).ok()?.split_whitespace().nth(1)?.parse().ok()
     }
@@ -476,6 +492,10 @@ mod portable {
         usize::try_from(unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) }).unwrap_or(0).saturating_mul(sys::page_bytes())
     }
 
+    pub(crate) fn mappable_bytes() -> Option<usize> {
+        None
+    }
+
     pub(crate) fn oom_score() -> i32 {
         0
     }
@@ -521,7 +541,7 @@ mod tests {
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
         attach_filter detach_filter allow_huge_pages advise_huge_pages split_huge_pages compaction_stalls
-        is_in_memory allowed_cpus
+        is_in_memory allowed_cpus mappable_bytes
         INHERITS_TCP_OPTIONS
     }
 

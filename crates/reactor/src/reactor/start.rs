@@ -181,6 +181,7 @@ fn start(
     check_modules(&load_modules, &module_settings, &skipped)?;
     warn_of_unwritable_dir(&config);
     crate::storage::alloc::track_other_threads();
+    russet_core::internal::set_address_space_probe(sys::mappable_bytes);
     adjust_open_files(&mut config);
     let huge_pages = super::huge_pages::HugePages::start(&config);
     if config.zero_copy_replies {

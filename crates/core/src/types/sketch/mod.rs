@@ -11,6 +11,7 @@ pub mod tdigest;
 pub mod topk;
 
 use crate::released::Type;
+use crate::storage::address_space;
 use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
 use crate::storage::mover::{Mover, NodePlace};
 use crate::storage::paged::{EXTENT_BYTES, OutOfMemory, PagedBytes};
@@ -112,11 +113,11 @@ impl From<OutOfMemory> for CreateError {
 pub struct Budget(pub usize);
 
 impl Budget {
-    /// Deducts `bytes`.
+    /// Deducts `bytes`, if they also fit into the address space.
     fn spend(&mut self, bytes: u64) -> Result<usize, OutOfMemory> {
         let bytes = usize::try_from(bytes).map_err(|_| OutOfMemory)?;
         self.0 = self.0.checked_sub(bytes).ok_or(OutOfMemory)?;
-        Ok(bytes)
+        if address_space::fits(bytes) { Ok(bytes) } else { Err(OutOfMemory) }
     }
 
     fn zeroed(&mut self, bytes: u64) -> Result<PagedBytes, OutOfMemory> {
