@@ -113,6 +113,8 @@ pub struct Search {
     /// The number of the task whose step is running.
     pub current: u64,
     pub(crate) cursors: BTreeMap<u64, Cursor>,
+    /// The IDs of the cursors that have left `cursors` while a page is written. Each is in use until its page is dropped.
+    pub(crate) busy_cursor_ids: Vec<Weak<u64>>,
     pub links: BTreeMap<u64, Link>,
     /// The task that last compared the catalogs of all masters in the background, and when it began.
     pub last_sync: (u64, MonoTime),
@@ -141,7 +143,9 @@ impl Search {
 
     /// Releases the unused capacity of the queues, and returns their memory.
     pub(super) fn shrink_queues(&mut self) -> usize {
-        self.runnable.shrink_if_sparse() + self.holds.all.shrink_if_sparse() + self.holds.awaited.shrink_if_sparse()
+        self.busy_cursor_ids.retain(|id| id.strong_count() > 0);
+        let hold_bytes = self.holds.all.shrink_if_sparse() + self.holds.awaited.shrink_if_sparse();
+        self.runnable.shrink_if_sparse() + self.busy_cursor_ids.shrink_if_sparse() + hold_bytes
     }
 }
 

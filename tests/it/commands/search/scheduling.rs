@@ -1,5 +1,7 @@
 //! Backfills and long queries run beside other clients; cursors keep their rows.
 
+use russet::base::rng::Rng;
+
 use crate::runner::{TestNode, encode};
 
 use super::{CREATE, ask, count, fill};
@@ -104,6 +106,46 @@ fn a_cursor_returns_every_row_once_and_expires() {
     for id in [deleted, expired] {
         assert!(node.ask(&format!("FT.CURSOR READ idx {id}")).starts_with("(error) Cursor not found"));
     }
+}
+
+#[test]
+fn cursor_ids_fit_a_signed_32_bit_integer() {
+    let mut node = TestNode::new(&[]);
+    node.ask(CREATE);
+    fill(&mut node, 2);
+    for _ in 0..100 {
+        let id = cursor_of(&node.ask("FT.AGGREGATE idx * WITHCURSOR COUNT 1"));
+        assert!(i32::try_from(id).is_ok_and(|id| id > 0), "{id}");
+    }
+}
+
+#[test]
+fn a_new_cursor_avoids_the_ids_of_idle_cursors_and_of_those_being_read() {
+    let mut node = slow_node();
+    node.ask(CREATE);
+    finish_backfill(&mut node);
+    // Every cursor draws the same random numbers.
+    let open = |node: &mut TestNode, query: &str| {
+        node.node.server.rng = Rng::new(1);
+        let mut reply = node.ask(&format!("FT.AGGREGATE idx '{query}' LOAD 1 @size WITHCURSOR COUNT 1"));
+        while reply == "(none)" {
+            node.node.server.rng = Rng::new(1);
+            node.turn();
+            reply = node.read("a").unwrap_or(reply);
+        }
+        cursor_of(&reply)
+    };
+    let long = open(&mut node, "*");
+    assert_eq!(ask_as_b(&mut node, &format!("FT.CURSOR READ idx {long} COUNT {}", DOCUMENTS - 2)), None);
+    let beside_read = open(&mut node, "@size:[1 2]");
+    assert_eq!(node.read("b"), None);
+    assert_ne!(beside_read, long);
+    assert_eq!(cursor_of(&reply_of_b(&mut node)), long);
+
+    let beside_idle = open(&mut node, "@size:[1 2]");
+    assert!(![long, beside_read].contains(&beside_idle));
+    assert_eq!(node.ask(&format!("FT.CURSOR DEL idx {long}")), "OK");
+    assert_eq!(open(&mut node, "@size:[1 2]"), long);
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that received the
 //! query.
 
+use std::rc::{Rc, Weak};
+
 use crate::base::account::Account;
+use crate::base::rng::Rng;
 use crate::keyspace::Keyspace;
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
@@ -18,10 +21,12 @@ use super::scheduler;
 const CURSORS_PER_INDEX_MAX: usize = 128;
 /// The most bytes in all open cursors.
 const BYTES_MAX: usize = 1 << 30;
+/// Some clients keep the ID of a cursor in a signed 32-bit integer.
+const ID_MAX: u64 = i32::MAX as u64;
 
 /// Writes one page, and then keeps the cursor if it has rows left.
 pub struct Page {
-    id: u64,
+    id: Rc<u64>,
     cursor: Option<Cursor>,
     has_begun: bool,
 }
@@ -52,8 +57,8 @@ impl Page {
         let charge = server.keyspace.ledger().charge_to(Account::Queries, 0);
         let cursor =
             Cursor { rows, index: index.to_vec(), index_id, user: user.to_vec(), idle_us_max, used_at, charge };
-        // The ID fits in 53 bits, so that JavaScript and Lua clients can represent it exactly as a double.
-        Ok(Page { id: 1 + server.rng.below(1 << 52), cursor: Some(cursor), has_begun: false })
+        let id = unused_id(&server.search, &mut server.rng);
+        Ok(Page::new(&mut server.search, id, cursor))
     }
 
     /// FT.CURSOR READ.
@@ -70,7 +75,14 @@ impl Page {
             caller.check(cx.acl, cx.commands, &definition.schema, access::READ)?;
         }
         cursor.rows.next_page(count);
-        Ok(Page { id, cursor: Some(cursor), has_begun: false })
+        Ok(Page::new(cx.search, id, cursor))
+    }
+
+    fn new(search: &mut Search, id: u64, cursor: Cursor) -> Page {
+        let id = Rc::new(id);
+        search.busy_cursor_ids.retain(|id| id.strong_count() > 0);
+        search.busy_cursor_ids.push(Rc::downgrade(&id));
+        Page { id, cursor: Some(cursor), has_begun: false }
     }
 }
 
@@ -88,13 +100,23 @@ impl Task for Page {
         if cursor.rows.has_rows() {
             // Add an eighth, because the estimate omits the rounding to allocator size classes.
             cursor.charge.set(cursor.rows.memory_bytes() / 8 * 9);
-            server.search.cursors.insert(self.id, Cursor { used_at: server.now.mono, ..cursor });
-            reply.int(self.id as i64);
+            server.search.cursors.insert(*self.id, Cursor { used_at: server.now.mono, ..cursor });
+            reply.int(*self.id as i64);
         } else {
             reply.int(0);
         }
         Ok(Step::Done(()))
     }
+}
+
+/// An ID that no open cursor has. It is random, so that an ID from another node or an earlier run finds no cursor.
+fn unused_id(search: &Search, rng: &mut Rng) -> u64 {
+    let is_busy = |id: u64| search.busy_cursor_ids.iter().filter_map(Weak::upgrade).any(|busy| *busy == id);
+    let mut id = 1 + rng.below(ID_MAX);
+    while search.cursors.contains_key(&id) || is_busy(id) {
+        id = id % ID_MAX + 1;
+    }
+    id
 }
 
 /// Removes a cursor of this user.
