@@ -175,3 +175,51 @@ fn a_password_that_requirepass_has_revoked_is_not_revived() {
     }
     assert!(!server.restarts());
 }
+
+#[test]
+fn a_definition_that_is_added_to_an_included_file_applies_at_the_next_start() {
+    for requests in ["CONFIG REWRITE", "ACL SETUSER other on; CONFIG REWRITE; CONFIG REWRITE"] {
+        let main = "include users.conf\nrole writer +set\nuser app on >old\n";
+        let mut server = Deployment::start(&[("main.conf", main), ("users.conf", "")], &[]);
+        server.write("users.conf", "user default off\nrole writer +get\nuser app on >new\n");
+        server.run(requests);
+        assert!(server.restarts(), "{requests}");
+        assert_eq!(
+            ["PING", "AUTH app old", "AUTH app new"].map(|request| server.accepts(request)),
+            [false, false, true]
+        );
+    }
+}
+
+#[test]
+fn a_change_at_run_time_and_in_the_included_file_is_compared_by_meaning() {
+    const CHANGE: &str = "ACL SETUSER app reset on >a >b ~x ~y &c &d +get +set (~p) (~q) role=one,two";
+    const SAME: &str = "user app >b >a on %RW~y ~x &d &c +set +del +get -del (~q) (~p) role=two,one";
+    let start = || {
+        let users = "role reader +get\nuser app on >old\n";
+        let main = "role one\nrole two\ninclude users.conf\n";
+        Deployment::start(&[("main.conf", main), ("users.conf", users)], &[])
+    };
+    let restarts = |request: &str, included: &str| {
+        let mut server = start();
+        server.run(request);
+        server.write("users.conf", included);
+        server.run("CONFIG REWRITE");
+        server.restarts()
+    };
+    for (request, included) in [
+        (CHANGE, SAME),
+        ("ACL SETROLE reader +set", "role reader +set +get"),
+        ("ACL DELUSER app", "user app off"),
+        ("ACL SETUSER app off", "user app off"),
+    ] {
+        assert!(restarts(request, included), "{request}, {included}");
+    }
+    for (rule, other) in
+        [(">b", ">c"), ("%RW~y", "%R~y"), ("&d", "&*"), (" -del", ""), ("(~q)", "(~q) (~r)"), ("two,one", "one")]
+    {
+        assert!(!restarts(CHANGE, &SAME.replace(rule, other)), "{rule} differs from {other}");
+    }
+    assert!(!restarts("ACL DELUSER app", "user app off >old"));
+    assert!(!restarts("ACL SETUSER app >new", "user app off"));
+}

@@ -273,6 +273,26 @@ impl Selector {
         self.dbs.is_none()
     }
 
+    /// Whether both selectors have the same permissions and role names, however their rules are spelled and ordered.
+    pub(super) fn is_equivalent(&self, other: &Selector) -> bool {
+        self.role_set() == other.role_set() && self.normalized() == other.normalized()
+    }
+
+    fn role_set(&self) -> BTreeSet<&[u8]> {
+        self.roles.iter().map(|role| &role.name[..]).collect()
+    }
+
+    /// A copy with sorted lists, and without roles and the text of the command rules.
+    fn normalized(&self) -> Selector {
+        let mut copy = Selector { rules: Vec::new(), roles: Vec::new(), ..self.clone() };
+        copy.keys.sort_by(|one, other| one.pattern.cmp(&other.pattern));
+        copy.channels.sort();
+        for args in copy.first_args.values_mut() {
+            args.sort();
+        }
+        copy
+    }
+
     /// The command rules, formatted for ACL replies.
     pub fn commands_text(&self) -> String {
         let mut text = if self.from_all { "+@all".to_owned() } else { "-@all".to_owned() };

@@ -117,6 +117,16 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_channel(channel, is_pattern))
     }
 
+    /// Whether both users have the same credentials and permissions, however their rules are spelled and ordered.
+    pub(crate) fn is_equivalent(&self, other: &User) -> bool {
+        let covers = |one: &User, other: &User| {
+            let has_selector = |wanted: &Selector| one.selectors.iter().any(|own| own.is_equivalent(wanted));
+            other.passwords.iter().all(|hash| one.passwords.contains(hash)) && other.selectors.iter().all(has_selector)
+        };
+        let has_same_flags = self.is_on == other.is_on && self.no_password == other.no_password;
+        has_same_flags && self.root.is_equivalent(&other.root) && covers(self, other) && covers(other, self)
+    }
+
     /// The names of the user's flags.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];

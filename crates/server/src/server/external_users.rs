@@ -31,8 +31,8 @@ type Lines = BTreeMap<(&'static str, Vec<u8>), Vec<u8>>;
 #[derive(Debug, Default)]
 pub(crate) struct ExternalUsers {
     source: Option<Box<dyn DefinitionSource>>,
-    /// Each user and role as it was when it last equaled its included definition. That distinguishes a change at run
-    /// time from an edit of the included file, which is meant for the next start.
+    /// Each user and role as it was at the start, or when it last matched its included definition. That distinguishes a
+    /// change at run time from an edit of the included file, which is meant for the next start.
     baseline: Lines,
     /// The names that ACL commands have changed since then. A change can lead back to the baseline and still revoke
     /// access, if the included file has granted more in the meantime.
@@ -43,9 +43,8 @@ pub(crate) struct ExternalUsers {
 
 /// Call this once the users of the configuration are loaded.
 pub fn set_source(server: &mut Server, source: Box<dyn DefinitionSource>) {
-    let lines = current_lines(server);
-    update_baseline(server, &source.read(), &lines);
-    server.ext_mut().external_users.source = Some(source);
+    let baseline = current_lines(server);
+    server.ext_mut().external_users = ExternalUsers { source: Some(source), baseline, ..ExternalUsers::default() };
 }
 
 /// Records that a command has changed or deleted these users or roles. `directive` is `user` or `role`.
@@ -90,14 +89,13 @@ pub fn lines_to_write(server: &mut Server) -> Vec<Owned<'static>> {
         let is_untracked = state.has_lost_changes && !state.baseline.contains_key(&key);
         let may_have_changed = is_untracked || state.changed.contains(&key);
         let is_unchanged = !may_have_changed && current.get(&key) == state.baseline.get(&key);
-        let equals_definition = canonical_line(server, definition).is_some_and(|line| current.get(&key) == Some(&line));
-        if is_unchanged || equals_definition {
+        if is_unchanged || matches_definition(server, definition) {
             lines.remove(&key);
             continue;
         }
         let change = if current.contains_key(&key) { "changed" } else { "deleted" };
         if definition.directive == "user" {
-            lines.entry(key.clone()).or_insert_with(|| disabled_user_line(server, &definition.name));
+            lines.entry(key.clone()).or_insert_with(|| user_config_line(&blank_user(server, &definition.name)));
         }
         let effect = if lines.contains_key(&key) {
             format!("the next start will fail, because {config_file} now defines it too")
@@ -121,32 +119,40 @@ fn current_lines(server: &Server) -> Lines {
 fn update_baseline(server: &mut Server, definitions: &[ExternalDefinition], current: &Lines) {
     for definition in definitions {
         let key = (definition.directive, definition.name.clone());
-        if let Some(line) = canonical_line(server, definition)
-            && current.get(&key) == Some(&line)
+        if let Some(line) = current.get(&key)
+            && matches_definition(server, definition)
         {
             let state = &mut server.ext_mut().external_users;
             state.changed.remove(&key);
-            state.baseline.insert(key, line);
+            state.baseline.insert(key, line.clone());
         }
     }
 }
 
-/// The definition as a rewrite would spell it. None if it is invalid.
-fn canonical_line(server: &Server, definition: &ExternalDefinition) -> Option<Vec<u8>> {
+/// Whether the definition is valid, and gives the same access as the user or role has now.
+fn matches_definition(server: &Server, definition: &ExternalDefinition) -> bool {
     let acl = &server.acl;
+    let name = &definition.name;
     let channels = permission::new_channels(&server.config);
     let rules: Vec<&[u8]> = definition.rules.iter().map(Vec::as_slice).collect();
-    if definition.directive == "user" {
-        let user = parse_user(acl, &definition.name, &rules, channels).ok()?;
-        return Some(user_config_line(&user));
+    if definition.directive == "role" {
+        let Ok(blank) = roles::new_role(name, &acl.catalog, channels) else { return false };
+        let Ok(defined) = roles::parse_role(blank, &rules, &acl.catalog, channels) else { return false };
+        return acl.role(name).is_some_and(|role| role.is_equivalent(&defined));
     }
-    let role = roles::new_role(&definition.name, &acl.catalog, channels).ok()?;
-    let role = roles::parse_role(role, &rules, &acl.catalog, channels).ok()?;
-    Some(role_config_line(&role))
+    let Ok(defined) = parse_user(acl, name, &rules, channels) else { return false };
+    let user = acl.user(name);
+    // A plain `off` matches every disabled or deleted user, because it has no password or permission to revive.
+    let is_disabled = user.is_none_or(|user| !user.is_on);
+    if is_disabled && defined.is_equivalent(&blank_user(server, name)) {
+        return true;
+    }
+    user.is_some_and(|user| user.is_equivalent(&defined))
 }
 
-fn disabled_user_line(server: &Server, name: &[u8]) -> Vec<u8> {
-    user_config_line(&User::new(name, &server.acl.catalog, permission::new_channels(&server.config)))
+/// A disabled user without passwords and permissions.
+fn blank_user(server: &Server, name: &[u8]) -> User {
+    User::new(name, &server.acl.catalog, permission::new_channels(&server.config))
 }
 
 fn lines_of(directive: &'static str, lines: &Lines) -> Owned<'static> {
