@@ -7,6 +7,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use russet_reactor::internal::is_dir_entered;
+
 use super::output::PathContext;
 use crate::admin::{Result, bail};
 use crate::config::Directive;
@@ -21,7 +23,8 @@ pub(super) fn load(path: Option<&Path>, options: &[u8], role: Role) -> Result<Lo
 
 /// Like `load`, but also returns the directory of each `dir` line. A server changes into each of them in order.
 pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) -> Result<(Loaded, Vec<PathBuf>)> {
-    let mut files = Files { dir: std::env::current_dir().at(Path::new("."))?, entered: Vec::new() };
+    let start_dir = std::env::current_dir().at(Path::new("."))?;
+    let mut files = Files { dir: start_dir.clone(), start_dir, entered: Vec::new() };
     let sources = Sources { path: path.map(|path| path.as_os_str().as_bytes()), stdin: None, options };
     let mut loaded = file::load(sources, role, &mut files).map_err(|error| without_banner(&error.report(PRODUCT)))?;
     let config = &mut loaded.config;
@@ -81,6 +84,7 @@ pub(super) fn without_banner(report: &str) -> String {
 }
 
 struct Files {
+    start_dir: PathBuf,
     dir: PathBuf,
     entered: Vec<PathBuf>,
 }
@@ -101,6 +105,9 @@ impl ConfigFiles for Files {
     }
 
     fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
+        if is_dir_entered(&self.start_dir, &self.dir, dir) {
+            return Ok(());
+        }
         self.dir.push(OsStr::from_bytes(dir));
         self.entered.push(if dir.is_empty() { PathBuf::new() } else { self.dir.clone() });
         Ok(())

@@ -23,6 +23,7 @@ mod manual;
 mod package;
 mod process;
 mod quick_build;
+mod relative_dir;
 mod replication;
 mod roles;
 mod sentinel;

@@ -1,4 +1,5 @@
-//! Reads the configuration again as the next start would, to find the users that CONFIG REWRITE must leave out.
+//! Resolves the paths of a configuration: for the start, and again as the next start would, to find the users that
+//! CONFIG REWRITE must leave out.
 
 use std::ffi::OsStr;
 use std::io;
@@ -20,8 +21,14 @@ pub(super) struct ConfigSources {
     pub(super) start_dir: PathBuf,
 }
 
+/// The file system for the start. `dir` changes the working directory of the process.
+pub(super) struct StartFiles<'a> {
+    pub(super) start_dir: &'a Path,
+}
+
 /// The file system as seen from `dir`. The working directory of the process does not change.
-struct RelativeFiles {
+struct RelativeFiles<'a> {
+    start_dir: &'a Path,
     dir: PathBuf,
 }
 
@@ -29,11 +36,29 @@ impl DefinitionSource for ConfigSources {
     fn read(&self) -> Vec<ExternalDefinition> {
         let sources =
             Sources { path: self.line.path.as_deref(), stdin: Some(&self.stdin), options: &self.line.options };
-        find_external_definitions(sources, &mut RelativeFiles { dir: self.start_dir.clone() })
+        find_external_definitions(
+            sources,
+            &mut RelativeFiles { start_dir: &self.start_dir, dir: self.start_dir.clone() },
+        )
     }
 }
 
-impl ConfigFiles for RelativeFiles {
+impl ConfigFiles for StartFiles<'_> {
+    fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
+        RealFiles.read(path)
+    }
+
+    fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>> {
+        RealFiles.expand(pattern)
+    }
+
+    fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
+        let is_entered = std::env::current_dir().is_ok_and(|current| is_dir_entered(self.start_dir, &current, dir));
+        if is_entered { Ok(()) } else { RealFiles.enter(dir) }
+    }
+}
+
+impl ConfigFiles for RelativeFiles<'_> {
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
         let path = self.dir.join(OsStr::from_bytes(path));
         // Reading a pipe again could block the server.
@@ -50,7 +75,24 @@ impl ConfigFiles for RelativeFiles {
     }
 
     fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
-        self.dir.push(OsStr::from_bytes(dir));
+        if !is_dir_entered(self.start_dir, &self.dir, dir) {
+            self.dir.push(OsStr::from_bytes(dir));
+        }
         Ok(())
     }
+}
+
+/// Whether a relative `dir` names the directory `current`, which an earlier `dir` line has entered.
+///
+/// CONFIG REWRITE saves the result of `--dir data` as an absolute path, so the next start reads the option from within
+/// `data`. If `dir` exists there too, it is entered, as in Redis.
+pub fn is_dir_entered(start_dir: &Path, current: &Path, dir: &[u8]) -> bool {
+    let dir = Path::new(OsStr::from_bytes(dir));
+    if current == start_dir || current.join(dir).is_dir() {
+        return false;
+    }
+    let Ok(current) = current.canonicalize() else { return false };
+    // The rewrite has replaced the `dir` line from which the option was resolved, if the file had one.
+    let mut bases = current.ancestors().chain([start_dir]);
+    bases.any(|base| base.join(dir).canonicalize().is_ok_and(|path| path == current))
 }

@@ -6,7 +6,7 @@ mod affinity;
 mod audit_log;
 mod bus_auth;
 mod cgroup;
-mod config_sources;
+pub(crate) mod config_sources;
 mod crash;
 pub(crate) mod crypto;
 mod descriptors;

@@ -24,7 +24,7 @@ use crate::prelude::*;
 use crate::server::apply::warn_of_shutdown_flags;
 use crate::server::{Identity, REDIS_VERSION};
 
-use super::config_sources::ConfigSources;
+use super::config_sources::{ConfigSources, StartFiles};
 use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score};
 use super::jobs::Jobs;
 use super::net::listener;
@@ -126,8 +126,9 @@ fn start(
         stdin: line.reads_stdin.then_some(stdin.as_slice()),
         options: &line.options,
     };
+    let mut files = StartFiles { start_dir: &start_dir };
     let (loaded, overridden) =
-        russet_core::internal::load_with_overrides(sources, role, &mut RealFiles).map_err(|error| {
+        russet_core::internal::load_with_overrides(sources, role, &mut files).map_err(|error| {
             let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
             format!("{}{usage}", error.report(PRODUCT))
         })?;

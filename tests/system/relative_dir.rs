@@ -1,0 +1,96 @@
+//! A relative `--dir`, with a configuration file in which CONFIG REWRITE has saved `dir`.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::client::Conn;
+use crate::server::{ServerProcess, free_port};
+use crate::six::RUSSET;
+use crate::wait::wait_until;
+
+/// The working directory of a start, with `main.conf` and some subdirectories.
+struct Site {
+    root: PathBuf,
+    port: u16,
+}
+
+impl Site {
+    fn new(main_conf: &str, dirs: &[&str]) -> Site {
+        let port = free_port();
+        let root = std::env::temp_dir().join(format!("russet-relative-dir-{}-{port}", std::process::id()));
+        for dir in dirs {
+            fs::create_dir_all(root.join(dir)).unwrap();
+        }
+        let root = root.canonicalize().unwrap();
+        fs::write(root.join("main.conf"), main_conf).unwrap();
+        Site { root, port }
+    }
+
+    /// Starts a server, and sends it CONFIG REWRITE. Returns its `dir` below the root, or None if it does not start.
+    fn start_and_rewrite(&self, options: &[&str]) -> Option<String> {
+        let mut command = Command::new(RUSSET);
+        command.current_dir(&self.root).arg("main.conf").args(options);
+        command.args(["--port", &self.port.to_string(), "--bind", "127.0.0.1", "--logfile", "log"]);
+        let mut process = ServerProcess::spawn(command);
+        let connect = || TcpStream::connect(("127.0.0.1", self.port));
+        wait_until("it listens or exits", || process.has_exited() || connect().is_ok());
+        if process.has_exited() {
+            return None;
+        }
+        let mut conn = Conn::new(connect().unwrap());
+        assert_eq!(conn.ask_inline("CONFIG REWRITE"), "+OK");
+        let dir = PathBuf::from(&conn.ask(&["CONFIG", "GET", "dir"]).texts()[1]);
+        Some(dir.strip_prefix(&self.root).unwrap().display().to_string())
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.root);
+    }
+}
+
+#[test]
+fn the_same_command_line_starts_in_the_same_directory_after_a_rewrite() {
+    for (main_conf, option, dir) in [
+        ("", "data", "data"),
+        ("dir ./\n", "./data/", "data"),
+        ("", "base/data", "base/data"),
+        ("dir base\n", "data", "base/data"),
+        ("", "link", "base/data"),
+    ] {
+        let site = Site::new(main_conf, &["data", "base/data"]);
+        std::os::unix::fs::symlink("base/data", site.root.join("link")).unwrap();
+        for _ in 0..3 {
+            assert_eq!(site.start_and_rewrite(&["--dir", option]).as_deref(), Some(dir), "{main_conf:?}, {option}");
+        }
+    }
+}
+
+#[test]
+fn a_rewrite_finds_the_users_that_are_included_after_the_option() {
+    let site = Site::new("", &["data"]);
+    fs::write(site.root.join("data/users.conf"), "user app on nopass\n").unwrap();
+    for _ in 0..3 {
+        assert_eq!(site.start_and_rewrite(&["--dir", "data", "--include", "users.conf"]).as_deref(), Some("data"));
+    }
+}
+
+#[test]
+fn the_option_is_resolved_from_the_files_dir_if_it_exists_there() {
+    let site = Site::new("dir data\n", &["data/data"]);
+    assert_eq!(site.start_and_rewrite(&["--dir", "data"]).as_deref(), Some("data/data"));
+    assert_eq!(site.start_and_rewrite(&[]).as_deref(), Some("data/data"));
+}
+
+#[test]
+fn a_missing_directory_still_prevents_the_start() {
+    let site = Site::new("dir base\n", &["base", "data"]);
+    assert_eq!(site.start_and_rewrite(&["--dir", "data"]), None);
+
+    let site = Site::new("dir ./\n", &["data"]);
+    let own_name = site.root.file_name().unwrap().to_str().unwrap();
+    assert_eq!(site.start_and_rewrite(&["--dir", own_name]), None);
+}
