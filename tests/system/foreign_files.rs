@@ -96,3 +96,23 @@ fn a_configuration_with_every_bundled_module_starts_with_warnings() {
         }
     });
 }
+
+#[test]
+fn a_configuration_of_redis_stack_starts_and_names_the_missing_modules() {
+    let lines = b"loadmodule lib/rediscompat.so\n\
+        loadmodule lib/redisearch.so MAXSEARCHRESULTS 10000 MAXAGGREGATERESULTS 10000\n\
+        loadmodule lib/redisgraph.so\nloadmodule lib/redistimeseries.so\nloadmodule lib/rejson.so\n\
+        loadmodule lib/redisbloom.so\nloadmodule lib/redisgears.so v8-plugin-path lib/libredisgears_v8_plugin.so\n";
+    with_file("redis-stack.conf", lines, |dir| {
+        let file = format!("{dir}/redis-stack.conf");
+        let server = Server::start(RUSSET, &[&file]);
+        let modules: redis::Value = redis::cmd("MODULE").arg("LIST").query(&mut connect(&server)).expect("a list");
+        assert!(!format!("{modules:?}").to_lowercase().contains("gears"), "{modules:?}");
+        let report = Command::new(RUSSET).args(["check-config", &file]).output().expect("it runs").stdout;
+        let report = String::from_utf8_lossy(&report);
+        for warning in ["RedisGraph is not built in", "RedisGears is not built in"] {
+            assert!(report.contains(warning), "{report}");
+        }
+        assert!(!report.contains("rediscompat"), "{report}");
+    });
+}

@@ -22,6 +22,11 @@ use crate::server::{Identity, permission};
 
 use super::{PRODUCT, StartError};
 
+/// A module in the configuration of Redis Stack that serves no data, so nothing replaces it.
+const STACK_COMPATIBILITY_FILE: &[u8] = b"rediscompat.so";
+/// The files and names of the discontinued modules that Redis Stack loads, whether or not an application uses them.
+const DISCONTINUED_MODULES: [(&[u8], &str); 2] = [(b"redisgears.so", "RedisGears"), (b"redisgraph.so", "RedisGraph")];
+
 /// The lines of a configuration that are not directives.
 #[derive(Clone, Copy)]
 pub(super) struct Lines<'a> {
@@ -67,16 +72,28 @@ pub(super) fn check_modules(
         log::warning(&format!("WARNING: These settings have no effect in Russet: {}", skipped.join(", ")));
     }
     for library in load_modules.iter().filter_map(|entry| entry.words.get(1)) {
-        let path = String::from_utf8_lossy(library);
-        let Some(BuiltInModule { name, .. }) = BuiltInModule::of_path(library) else {
-            return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
-        };
-        log::notice(&format!("Module '{name}' is built in; {path} is not loaded"));
+        check_module(library)?;
     }
     if !module_settings.is_empty() {
         return Err(StartError::logged(
             "Module Configuration detected without loadmodule directive or no ApplyConfig call: aborting",
         ));
+    }
+    Ok(())
+}
+
+/// Accepts the modules that ship with Redis 8 or Redis Stack, without loading them.
+fn check_module(library: &[u8]) -> Result<(), StartError> {
+    let path = String::from_utf8_lossy(library);
+    let file = library.rsplit(|byte| *byte == b'/').next().unwrap_or(library);
+    if let Some(BuiltInModule { name, .. }) = BuiltInModule::of_path(library) {
+        log::notice(&format!("Module '{name}' is built in; {path} is not loaded"));
+    } else if file == STACK_COMPATIBILITY_FILE {
+        log::notice(&format!("Module 'RedisCompat' is not needed; {path} is not loaded"));
+    } else if let Some((_, name)) = DISCONTINUED_MODULES.iter().find(|(known, _)| *known == file) {
+        log::warning(&format!("WARNING: {name} is not built in, so its commands are missing; {path} is not loaded"));
+    } else {
+        return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
     }
     Ok(())
 }
