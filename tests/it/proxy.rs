@@ -310,6 +310,21 @@ fn only_plain_transactions_are_split() {
 }
 
 #[test]
+fn a_scan_cursor_with_leading_zeros_continues_on_the_same_node() {
+    let mut cluster = Proxied::new(&[], "0");
+    assert_eq!(cluster.pipeline("MSET a 1 b 1 c 1 d 1"), "OK");
+    let mut cursor = "0".to_owned();
+    loop {
+        let page = cluster.pipeline(&format!("SCAN {cursor} COUNT 1"));
+        assert_eq!(cluster.pipeline(&format!("SCAN 0{cursor} COUNT 1")), page);
+        cursor = page.split(['[', ' ']).nth(1).unwrap().to_owned();
+        if cursor == "0" {
+            break;
+        }
+    }
+}
+
+#[test]
 fn scan_returns_each_key_once_with_cursors_that_fit_a_double() {
     for db in ["0", "1"] {
         let mut cluster = Proxied::new(&[], db);

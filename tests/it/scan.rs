@@ -11,6 +11,7 @@ use russet::storage::zset::Zset;
 use russet_core::prelude::*;
 
 use crate::client::{Conn, Reply};
+use crate::runner::check;
 use crate::server::Server;
 
 /// Sends requests in pipelines. Each must succeed.
@@ -172,4 +173,28 @@ fn scan_once(conn: &mut Conn, kind: &Kind, name: &str, tide: Tide, staying: usiz
     }
     let missing: Vec<&String> = stays.difference(&seen).collect();
     assert!(missing.is_empty(), "{what}: {} of {staying} are missing, {:?}", missing.len(), missing.first());
+}
+
+#[test]
+fn cursors_are_spelled_as_in_redis() {
+    let mut transcript = String::new();
+    let scans = [
+        ("HSET k f v", "SCAN {}", "[k]"),
+        ("HSET k f v", "HSCAN k {}", "[f v]"),
+        ("SADD k m", "SSCAN k {}", "[m]"),
+        ("ZADD k 1 m", "ZSCAN k {}", "[m 1]"),
+    ];
+    let valid = ["00", "+0", "-0", "-00", r#"" \t\x0b0""#, r#""0\x00x""#, &"0".repeat(40)];
+    let invalid = ["-1", "+", "-", "+-0", "0x0", "0.0", r#""""#, r#"" ""#, r#""0 ""#, "018446744073709551616"];
+    for (write, scan, elements) in scans {
+        transcript += &format!("> {write}\n(int) 1\n");
+        for cursor in valid {
+            transcript += &format!("> {}\n[... {elements}]\n", scan.replace("{}", cursor));
+        }
+        for cursor in invalid {
+            transcript += &format!("> {}\n(error) ERR invalid cursor\n", scan.replace("{}", cursor));
+        }
+        transcript += "> DEL k\n(int) 1\n";
+    }
+    check(&transcript);
 }

@@ -11,6 +11,7 @@ pub use crate::server::exec_conditions::{
     ExecCondition, parse as parse_exec_conditions, positions as exec_key_positions,
 };
 pub use crate::server::metrics::field_text::FieldText;
+pub use crate::server::scan_cursor::parse_scan_cursor;
 pub use crate::server::tls_sessions::{TLS_SESSION_BYTES, tls_session_bytes_max};
 pub use crate::service::cluster::failback::{RESTORE_CLIENT_NAME, failback_facts};
 pub use crate::service::progress::log_progress;

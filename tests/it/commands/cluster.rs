@@ -886,6 +886,8 @@ fn a_scan_goes_through_the_cluster_slot_by_slot() {
         (error) ERR Cursor slot mismatch with SLOT argument
         > CLUSTERSCAN 0-{06S}-0
         [\"0-{8YG}-0\" []]
+        > CLUSTERSCAN 0-{06S}-00
+        [\"0-{8YG}-0\" []]
         > SET {06S}a 1
         OK
         > RPUSH {4ZG}b 1

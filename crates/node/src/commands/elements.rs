@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Debug};
 
+use russet_server::internal::parse_scan_cursor;
+
 use crate::base::glob::{self, Case};
 use crate::base::number;
 use crate::base::rng::Rng;
@@ -55,7 +57,7 @@ pub(super) struct ScanOptions<'a> {
 
 /// Parses the cursor of a scan.
 pub(super) fn scan_cursor(arg: &[u8]) -> Result<u64, CommandError> {
-    number::parse_u64(arg).ok_or(CommandError::err("invalid cursor"))
+    parse_scan_cursor(arg).ok_or(CommandError::err("invalid cursor"))
 }
 
 impl<'a> ScanOptions<'a> {

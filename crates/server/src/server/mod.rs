@@ -28,6 +28,7 @@ pub mod permission;
 pub(crate) mod pressure;
 pub mod propagation;
 pub mod proxy;
+pub(crate) mod scan_cursor;
 pub mod scripting;
 pub mod search;
 pub mod sliced;

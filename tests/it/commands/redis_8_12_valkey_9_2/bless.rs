@@ -26,6 +26,8 @@ fn a_blessing_follows_the_key_until_it_is_deleted() {
             OK
             > BLESS SCAN 0 NO-EVICT
             [0 [renamed]]
+            > BLESS SCAN 00 NO-EVICT
+            [0 [renamed]]
             > BLESS CLEAR renamed NO-EVICT
             (int) 1
             > BLESS SET other NO-EVICT

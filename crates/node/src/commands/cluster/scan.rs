@@ -1,10 +1,12 @@
 //! CLUSTERSCAN: SCAN through a whole cluster. A cursor is `FINGERPRINT-{TAG}-OFFSET`. Clients route it by the slot of
 //! the tag. A node resumes at the offset if the fingerprint matches its own key order, and otherwise restarts the slot.
 
+use russet_server::internal::parse_scan_cursor;
+
 use super::cluster_of;
-use crate::base::number::parse_u64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::slots::SlotSet;
+use crate::commands::elements::scan_cursor;
 use crate::commands::generic::scan::{Walk, expire_separately};
 use crate::resp::CommandError;
 use crate::server::context::Args;
@@ -57,7 +59,7 @@ fn parse_cursor(cursor: &[u8]) -> Result<Option<Cursor<'_>>, CommandError> {
     if open + 2 > close {
         return Err(invalid);
     }
-    let offset = cursor.get(close + 2..).and_then(parse_u64).ok_or(invalid)?;
+    let offset = cursor.get(close + 2..).and_then(parse_scan_cursor).ok_or(invalid)?;
     Ok(Some(Cursor { slot: Slot::of_key(cursor), offset, fingerprint: &cursor[..open] }))
 }
 
@@ -125,7 +127,7 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// `_PROXY SCAN`: scans from the cursor's slot up to the next slot that this node does not hold completely.
 pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> CommandResult {
-    let from = parse_u64(cx.argv[2]).ok_or_else(|| CommandError::err("invalid cursor"))?;
+    let from = scan_cursor(cx.argv[2])?;
     let mut args = Args::new(cx.argv, 3);
     let db = cx.db_index();
     let mut walk = if args.take_word("NO-EVICT") { Walk::parse_blessed(args)? } else { Walk::parse(args)? };

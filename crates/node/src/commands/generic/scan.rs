@@ -1,8 +1,8 @@
 //! Commands that iterate over or search for keys.
 
 use crate::base::glob::{self, Case};
-use crate::base::number::parse_u64;
 use crate::base::time::UnixMillis;
+use crate::commands::elements::scan_cursor;
 use crate::keyspace::{Db, DbIndex};
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
@@ -124,7 +124,7 @@ pub(super) fn reply_page<'a>(
     cursor: &[u8],
     parse: impl FnOnce() -> Result<Walk<'a>, CommandError>,
 ) -> CommandResult {
-    let cursor = parse_u64(cursor).ok_or_else(|| CommandError::err("invalid cursor"))?;
+    let cursor = scan_cursor(cursor)?;
     let mut walk = parse()?;
     // A cursor beyond the last position finishes the scan, as an unknown cursor does in Redis.
     let mut position = cx.db.decode_cursor(cursor);

@@ -11,13 +11,14 @@ use super::outbox::Message;
 use super::part::{Condition, Destination, Lane, Part};
 use super::session::Session;
 use super::{Backend, Route, View, cursor};
-use crate::base::number::{parse_i64, parse_u64};
+use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, Nodes};
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Sha;
 use crate::server::client::QueuedCommand;
 use crate::server::context::BigArg;
+use crate::server::scan_cursor::parse_scan_cursor;
 use crate::server::table::CommandEntry;
 use crate::server::{CommandTable, KeyPlace, exec_conditions};
 use crate::spec::{Flags, Group, KeyFlags};
@@ -113,7 +114,7 @@ impl Planner<'_> {
                 if is_bless != argv.get(2).is_some_and(|flag| flag.eq_ignore_ascii_case(b"NO-EVICT")) {
                     return Err(CommandError::Syntax);
                 }
-                let slot = pinned.or_else(|| cursor::slot_of(parse_u64(argv[1])?));
+                let slot = pinned.or_else(|| cursor::slot_of(parse_scan_cursor(argv[1])?));
                 keyless(slot.unwrap_or_default(), &[&[&b"_PROXY"[..], b"SCAN"], &argv[1..]].concat())
             }
             _ => self.keyed(entry, argv)?,
