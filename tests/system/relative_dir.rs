@@ -1,5 +1,6 @@
 //! A relative `--dir`, with a configuration file in which CONFIG REWRITE has saved `dir`.
 
+use std::cell::Cell;
 use std::fs;
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -14,6 +15,8 @@ use crate::wait::wait_until;
 struct Site {
     root: PathBuf,
     port: u16,
+    /// Whether the last server that started had the user `app`.
+    has_included_user: Cell<bool>,
 }
 
 impl Site {
@@ -25,7 +28,18 @@ impl Site {
         }
         let root = root.canonicalize().unwrap();
         fs::write(root.join("main.conf"), main_conf).unwrap();
-        Site { root, port }
+        Site { root, port, has_included_user: Cell::new(false) }
+    }
+
+    /// A site with the directory `data`, and the user `app` in `conf.d/users.conf`.
+    fn with_included_user(main_conf: &str) -> Site {
+        let site = Site::new(main_conf, &["data", "conf.d"]);
+        fs::write(site.root.join("conf.d/users.conf"), "user app on nopass\n").unwrap();
+        site
+    }
+
+    fn main_conf(&self) -> String {
+        fs::read_to_string(self.root.join("main.conf")).unwrap()
     }
 
     /// Starts a server, and sends it CONFIG REWRITE. Returns its `dir` below the root, or None if it does not start.
@@ -40,6 +54,7 @@ impl Site {
             return None;
         }
         let mut conn = Conn::new(connect().unwrap());
+        self.has_included_user.set(conn.ask(&["ACL", "USERS"]).texts().iter().any(|name| name == "app"));
         assert_eq!(conn.ask_inline("CONFIG REWRITE"), "+OK");
         let dir = PathBuf::from(&conn.ask(&["CONFIG", "GET", "dir"]).texts()[1]);
         Some(dir.strip_prefix(&self.root).unwrap().display().to_string())
@@ -76,6 +91,39 @@ fn a_rewrite_finds_the_users_that_are_included_after_the_option() {
     for _ in 0..3 {
         assert_eq!(site.start_and_rewrite(&["--dir", "data", "--include", "users.conf"]).as_deref(), Some("data"));
     }
+}
+
+#[test]
+fn a_relative_include_finds_the_same_files_after_a_rewrite() {
+    for (main_conf, options) in [
+        ("dir ./\ninclude conf.d/users.conf\n", &["--dir", "data"][..]),
+        ("dir ./\ninclude conf.d/*.conf\n", &["--dir", "data"]),
+        ("dir conf.d\ninclude *.conf\ndir ../data\n", &[]),
+    ] {
+        let site = Site::with_included_user(main_conf);
+        for _ in 0..3 {
+            assert_eq!(site.start_and_rewrite(options).as_deref(), Some("data"), "{main_conf:?}");
+            assert!(site.has_included_user.get(), "{main_conf:?}");
+        }
+        assert!(!site.main_conf().contains("user app"), "{main_conf:?}");
+    }
+}
+
+#[test]
+fn a_rewrite_saves_the_users_of_a_pattern_that_the_next_start_resolves_elsewhere() {
+    let site = Site::with_included_user("");
+    for _ in 0..3 {
+        assert_eq!(site.start_and_rewrite(&["--include", "conf.d/*.conf", "--dir", "data"]).as_deref(), Some("data"));
+        assert!(site.has_included_user.get());
+    }
+}
+
+#[test]
+fn a_dir_that_an_include_shares_with_the_server_is_rewritten_in_place() {
+    let site = Site::with_included_user("dir ./\ninclude conf.d/*.conf\n");
+    assert_eq!(site.start_and_rewrite(&[]).as_deref(), Some(""));
+    assert!(site.main_conf().starts_with(&format!("dir \"{}\"\ninclude", site.root.display())));
+    assert_eq!(site.main_conf().lines().filter(|line| line.starts_with("dir ")).count(), 1);
 }
 
 #[test]

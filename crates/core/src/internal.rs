@@ -11,10 +11,10 @@ pub use crate::base::table::{SHRINK_INTERVAL_US, Table, shrink_slots};
 pub use crate::base::temp_file::TempFile;
 pub use crate::config::built_in::ALL_MODULES;
 pub use crate::config::external_users::{ExternalDefinition, find_external_definitions};
-use crate::config::file;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::protected_mode::disable_protected_mode_by_default;
 pub use crate::config::table::Settings;
+use crate::config::{file, rewrite};
 pub use crate::resp::output::spill::{
     SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_excess_reply, spill_output, spilled_bytes,
 };
@@ -49,6 +49,18 @@ pub use crate::types::timeseries::{is_newer_series, read_series};
 pub mod subkey {
     pub use crate::types::set_expiry::Member;
     pub use crate::types::subkey::{expiry, is_emptied, members, remove, set_expiry};
+}
+
+/// See `rewrite::rewrite_file_from`.
+pub fn rewrite_file_from(
+    start_dir: Option<&std::path::Path>,
+    path: &[u8],
+    old: &[u8],
+    config: &crate::config::Config,
+    owned: &[rewrite::Owned<'_>],
+    extent: rewrite::Extent,
+) -> Result<Vec<u8>, String> {
+    rewrite::rewrite_file_from(start_dir, path, old, config, owned, extent)
 }
 
 /// Loads a configuration, and names the directives that its included files override.

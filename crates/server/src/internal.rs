@@ -120,7 +120,7 @@ pub fn info_text(server: &mut Server, client: crate::server::ClientId, wanted: &
 
 /// The users and roles in a rewritten configuration file.
 pub mod external_users {
-    pub use crate::server::external_users::{DefinitionSource, lines_to_write, note_changes, set_source};
+    pub use crate::server::external_users::{DefinitionSource, note_changes, rewrite_with_users, set_source};
 }
 
 pub mod audit {

@@ -30,16 +30,21 @@ pub(super) struct StartFiles<'a> {
 struct RelativeFiles<'a> {
     start_dir: &'a Path,
     dir: PathBuf,
+    /// The result of the first read, which is that of the main file.
+    main_file: Option<&'a [u8]>,
 }
 
 impl DefinitionSource for ConfigSources {
-    fn read(&self) -> Vec<ExternalDefinition> {
+    fn read(&self, main_file: &[u8]) -> Vec<ExternalDefinition> {
         let sources =
             Sources { path: self.line.path.as_deref(), stdin: Some(&self.stdin), options: &self.line.options };
-        find_external_definitions(
-            sources,
-            &mut RelativeFiles { start_dir: &self.start_dir, dir: self.start_dir.clone() },
-        )
+        let mut files =
+            RelativeFiles { start_dir: &self.start_dir, dir: self.start_dir.clone(), main_file: Some(main_file) };
+        find_external_definitions(sources, &mut files)
+    }
+
+    fn start_dir(&self) -> &Path {
+        &self.start_dir
     }
 }
 
@@ -60,6 +65,9 @@ impl ConfigFiles for StartFiles<'_> {
 
 impl ConfigFiles for RelativeFiles<'_> {
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
+        if let Some(content) = self.main_file.take() {
+            return Ok(content.to_vec());
+        }
         let path = self.dir.join(OsStr::from_bytes(path));
         // Reading a pipe again could block the server.
         if !path.is_file() {

@@ -2,18 +2,22 @@
 //!
 //! A second definition of a name stops the next start, so a user or role from an included file is left out. If it was
 //! changed or deleted at run time, it is written nevertheless: a failed start is better than revived access.
+//!
+//! The included files are those that the next start would read with the rewritten file, whose `dir` may have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::Path;
 
-use russet_core::internal::ExternalDefinition;
+use russet_core::internal::{ExternalDefinition, rewrite_file_from};
 
 use super::{Server, permission};
 use crate::acl::file::{parse_user, role_config_line, user_config_line};
 use crate::acl::{User, roles};
 use crate::base::log;
-use crate::config::rewrite::Owned;
+use crate::config::Config;
+use crate::config::rewrite::{Extent, Owned};
 
 /// The limit of `ExternalUsers::changed`, for applications that create and delete users continually.
 const CHANGED_NAMES_MAX: usize = 1000;
@@ -22,7 +26,10 @@ const CHANGED_NAMES_MAX: usize = 1000;
 ///
 /// The released type `Metrics` stores the source, and must keep all its auto traits.
 pub trait DefinitionSource: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    fn read(&self) -> Vec<ExternalDefinition>;
+    /// The definitions that a start would find if the main file had this content.
+    fn read(&self, main_file: &[u8]) -> Vec<ExternalDefinition>;
+    /// The working directory before the first `dir` line.
+    fn start_dir(&self) -> &Path;
 }
 
 /// Configuration lines without their directive, by directive and name.
@@ -63,13 +70,34 @@ pub fn note_changes(server: &mut Server, directive: &'static str, names: &[&[u8]
     }
 }
 
-/// The lines to write. Logs each conflict that the operator must resolve before the next start.
-pub fn lines_to_write(server: &mut Server) -> Vec<Owned<'static>> {
+/// The new content of the configuration file: `old` with `config`, the `owned` lines, and the users and roles.
+///
+/// # Errors
+/// See `rewrite_file`.
+pub fn rewrite_with_users(
+    server: &mut Server,
+    old: &[u8],
+    config: &Config,
+    mut owned: Vec<Owned<'static>>,
+    extent: Extent,
+) -> Result<Vec<u8>, String> {
+    let path = server.identity.config_file.clone();
+    let start_dir = server.ext().external_users.source.as_ref().map(|source| source.start_dir().to_path_buf());
+    let rewrite =
+        |owned: &[Owned<'_>]| rewrite_file_from(start_dir.as_deref(), path.as_bytes(), old, config, owned, extent);
+    let without_users = rewrite(&owned)?;
+    owned.extend(lines_to_write(server, &without_users));
+    rewrite(&owned)
+}
+
+/// The lines to add to `main_file`. Logs each conflict that the operator must resolve before the next start.
+fn lines_to_write(server: &mut Server, main_file: &[u8]) -> Vec<Owned<'static>> {
     // If an ACL file is configured, the users are stored there instead.
     if !server.config.aclfile.is_empty() {
         return Vec::new();
     }
-    let definitions = server.ext().external_users.source.as_ref().map(|source| source.read()).unwrap_or_default();
+    let source = server.ext().external_users.source.as_ref();
+    let definitions = source.map(|source| source.read(main_file)).unwrap_or_default();
     let current = current_lines(server);
     update_baseline(server, &definitions, &current);
     let mut lines = current.clone();

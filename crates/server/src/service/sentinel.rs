@@ -7,7 +7,7 @@ use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log::{self, Level};
 use crate::config::Config;
-use crate::config::rewrite::{Extent, Owned, rewrite_file};
+use crate::config::rewrite::{Extent, Owned};
 use crate::pubsub::Kind;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
 use crate::server::client::messages;
@@ -79,13 +79,13 @@ pub fn apply_outputs(server: &mut Server) {
 /// Writes the sentinel's persistent state to its configuration file. The ACL user lines are preserved.
 fn write_config(server: &mut Server) -> Result<(), String> {
     let Some(sentinel) = &server.sentinel else { return Ok(()) };
-    let mut owned = vec![Owned { name: "sentinel", lines: sentinel.config_lines(), key: option_and_master }];
-    owned.extend(external_users::lines_to_write(server));
-    let path = Path::new(&server.identity.config_file);
+    let owned = vec![Owned { name: "sentinel", lines: sentinel.config_lines(), key: option_and_master }];
+    let path = server.identity.config_file.clone();
+    let path = Path::new(&path);
     let old = server.host.read_file(path).map_err(|error| reason(&error))?;
     // A sentinel's empty `save` setting is not the operator's choice, so it is not written.
     let config = Config { save: Config::default().save, ..server.config.clone() };
-    let new = rewrite_file(path.as_os_str().as_encoded_bytes(), &old, &config, &owned, Extent::Needed)?;
+    let new = external_users::rewrite_with_users(server, &old, &config, owned, Extent::Needed)?;
     server.host.replace_file(path, &new).map_err(|error| reason(&error))
 }
 

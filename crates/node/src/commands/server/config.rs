@@ -5,7 +5,7 @@ use std::path::Path;
 use russet_server::internal::external_users;
 
 use crate::base::disk::reason;
-use crate::config::rewrite::{self, Extent};
+use crate::config::rewrite::Extent;
 use crate::config::set::{self, Permit};
 use crate::config::{Config, Directive, Flags as DirectiveFlags, ProtectedFrom};
 use crate::dispatch::memory;
@@ -145,9 +145,9 @@ pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), Co
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(rewrite_error(&reason(&error))),
     };
-    let name = path.as_os_str().as_encoded_bytes();
-    let owned = external_users::lines_to_write(server);
-    let new = rewrite::rewrite_file(name, &old, &server.config, &owned, extent).map_err(|why| rewrite_error(&why))?;
+    let config = server.config.clone();
+    let new = external_users::rewrite_with_users(server, &old, &config, Vec::new(), extent);
+    let new = new.map_err(|why| rewrite_error(&why))?;
     server.host.replace_file(path, &new).map_err(|error| rewrite_error(&reason(&error)))?;
     crate::base::log::notice("CONFIG REWRITE executed with success.");
     Ok(())
