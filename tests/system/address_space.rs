@@ -91,3 +91,16 @@ fn a_filter_reuses_the_address_space_of_a_deleted_one() {
         }
     }
 }
+
+#[test]
+fn a_large_string_reuses_the_address_space_of_a_deleted_filter() {
+    for limit in LIMITS {
+        let mut server = Limited::start(limit, 400 * MB);
+        assert_eq!(server.conn.ask_inline("CF.RESERVE f 268435456"), "+OK", "{limit:?}");
+        assert_eq!(server.conn.ask_inline("DEL f"), ":1");
+        wait_until("the filter is freed", || server.conn.info("lazyfree_pending_objects") == 0);
+        for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+            assert_eq!(server.conn.ask_inline(&format!("SETRANGE {key} 20000000 x")), ":20000001", "{limit:?}");
+        }
+    }
+}

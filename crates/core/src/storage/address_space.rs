@@ -1,7 +1,7 @@
 //! Whether a large filter fits below the limits on the process's address space (`ulimit -v` and `ulimit -d`).
 //!
 //! A filter is allocated extent by extent, and jemalloc never unmaps memory. An attempt that fails halfway would thus
-//! leave all remaining address space in the data arena, which serves neither other threads nor very large strings.
+//! leave all remaining address space in the data arena, which cannot provide the stack of a new thread.
 
 use std::sync::OnceLock;
 

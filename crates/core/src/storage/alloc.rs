@@ -26,6 +26,9 @@ pub(super) mod ffi {
     #[cfg(not(any(miri, fuzzing)))]
     pub const MALLOCX_TCACHE_NONE: c_int = 0x100;
 
+    /// The flag for arena 0, which holds the data.
+    pub const MALLOCX_DATA_ARENA: c_int = 1 << 20;
+
     /// The flag for an alignment, which is a power of two.
     pub const fn MALLOCX_ALIGN(align: usize) -> c_int {
         align.trailing_zeros() as c_int
@@ -108,16 +111,24 @@ unsafe impl GlobalAlloc for Jemalloc {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, flags) = request_of(layout.size(), layout.align());
         // SAFETY: the size is positive, by the caller's contract.
-        checked(unsafe { if flags == 0 { ffi::malloc(size) } else { ffi::mallocx(size, flags) } }, size)
+        unsafe {
+            if flags == 0 {
+                checked(ffi::malloc(size), size, move |arena| ffi::mallocx(size, arena))
+            } else {
+                checked(ffi::mallocx(size, flags), size, move |arena| ffi::mallocx(size, flags | arena))
+            }
+        }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let (size, flags) = request_of(layout.size(), layout.align());
+        let zeroed = flags | ffi::MALLOCX_ZERO;
         // SAFETY: as in alloc.
-        let pointer =
-            unsafe { if flags == 0 { ffi::calloc(1, size) } else { ffi::mallocx(size, flags | ffi::MALLOCX_ZERO) } };
-        checked(pointer, size)
+        unsafe {
+            let pointer = if flags == 0 { ffi::calloc(1, size) } else { ffi::mallocx(size, zeroed) };
+            checked(pointer, size, move |arena| ffi::mallocx(size, zeroed | arena))
+        }
     }
 
     #[inline]
@@ -130,19 +141,29 @@ unsafe impl GlobalAlloc for Jemalloc {
     #[inline]
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         let (size, flags) = request_of(new_size, layout.align());
-        // SAFETY: the pointer came from this allocator with this layout; the new size is positive.
-        checked(unsafe { ffi::rallocx(ptr.cast(), size, flags) }, size)
+        // SAFETY: the pointer came from this allocator with this layout; the new size is positive. A failed attempt
+        // leaves the allocation unchanged.
+        let resize = move |arena| unsafe { ffi::rallocx(ptr.cast(), size, flags | arena) };
+        checked(resize(0), size, resize)
     }
 }
 
 /// The size of the last allocation that failed; zero if none has.
 static LAST_FAILURE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// Records a failed allocation for the crash report.
+/// Returns `pointer` unless it is null. `retry` repeats the allocation with the flag of an arena.
 #[inline(always)]
-fn checked(pointer: *mut libc::c_void, size: usize) -> *mut u8 {
+fn checked(pointer: *mut libc::c_void, size: usize, retry: impl FnOnce(libc::c_int) -> *mut libc::c_void) -> *mut u8 {
+    if pointer.is_null() { retry_in_data_arena(size, retry) } else { pointer.cast() }
+}
+
+/// Under `ulimit -v`, the only free address space may be that of deleted data, because jemalloc never unmaps memory.
+/// Very large allocations and other threads use other arenas. A second failure is recorded for the crash report.
+#[cold]
+#[inline(never)]
+fn retry_in_data_arena(size: usize, retry: impl FnOnce(libc::c_int) -> *mut libc::c_void) -> *mut u8 {
+    let pointer = retry(ffi::MALLOCX_DATA_ARENA);
     if pointer.is_null() {
-        std::hint::cold_path();
         LAST_FAILURE_BYTES.store(size, Ordering::Relaxed);
     }
     pointer.cast()
