@@ -87,6 +87,18 @@ fn a_script_assigns_slots_unless_that_makes_the_node_a_replica() {
 }
 
 #[test]
+fn the_migration_of_the_last_slot_is_logged_and_is_refused_in_a_script() {
+    let [mut node, mut other] = Node::start_cluster();
+    let other_id = other.conn.ask_inline("CLUSTER MYID");
+    let script = "EVAL \"return redis.call('CLUSTER', 'MIGRATESLOTS', 'SLOTSRANGE', 0, ARGV[1], 'NODE', ARGV[2])\" 0";
+    let reply = node.conn.ask_inline(&format!("{script} 1 {other_id}"));
+    assert!(reply.starts_with("-ERR A script cannot give away the last slot"), "{reply}");
+    node.run(&format!("{script} 0 {other_id}"));
+    let request = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 1 NODE {other_id}");
+    node.run_logged(&request, "CLUSTER MIGRATESLOTS of the last slot accepted");
+}
+
+#[test]
 fn replication_commands_log_their_sender() {
     let mut master = Node::start(&["--repl-diskless-sync-delay", "0"]);
     let mut replica = Node::start(&[]);

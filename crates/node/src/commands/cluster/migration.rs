@@ -1,6 +1,7 @@
 //! The CLUSTER subcommands that migrate whole slots between masters: Valkey's, which are sent to the source, and
 //! Redis's, which is sent to the target.
 
+use super::slots::accept_loss_of_last_slot;
 use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
@@ -165,6 +166,14 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.server.slot_moves.next_name.take().filter(|(client, _)| *client == cx.client).map(|(_, task)| task);
     if let Some(task) = task {
         tasks::check_not_called_off(cx.server, task)?;
+    }
+    let mut kept_slots = cluster_of(cx)?.nodes().myself().slots.clone();
+    let exported = cx.server.slot_moves.exports.values().map(|export| &export.about.slots);
+    for slots in exported.chain(groups.iter().map(|(slots, ..)| slots)) {
+        kept_slots = kept_slots.without(slots);
+    }
+    if kept_slots.is_empty() {
+        accept_loss_of_last_slot(cx, "MIGRATESLOTS")?;
     }
     // Start the migrations in reverse order, because listings show the most recently started one first.
     for (slots, target, login) in groups.into_iter().rev() {

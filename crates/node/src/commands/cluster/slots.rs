@@ -366,13 +366,8 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let client = cx.client;
     let has_keys = setslot::has_keys(&server.keyspace, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
-    let is_last_slot = gives_away_last_slot(cluster_of(cx)?, slot, action);
-    let becomes_replica = is_last_slot && cx.server.config.cluster_allow_replica_migration;
-    if becomes_replica && cx.client().flags.has(ClientFlags::SCRIPT) {
-        return Err(CommandError::err("A script cannot give away the last slot, which makes this node a replica"));
-    }
-    if becomes_replica {
-        log_role_request(cx, "CLUSTER SETSLOT of the last slot accepted");
+    if gives_away_last_slot(cluster_of(cx)?, slot, action) {
+        accept_loss_of_last_slot(cx, "SETSLOT")?;
     }
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);
@@ -399,6 +394,18 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     // closes. Resharding is much faster if only ownership claims wait for the disk.
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// A master that gives away its last slot may become a replica. Refuses that in a script, and otherwise logs the client.
+pub(super) fn accept_loss_of_last_slot(cx: &mut ServerContext<'_>, subcommand: &str) -> Result<(), CommandError> {
+    if !cx.server.config.cluster_allow_replica_migration {
+        return Ok(());
+    }
+    if cx.client().flags.has(ClientFlags::SCRIPT) {
+        return Err(CommandError::err("A script cannot give away the last slot, which makes this node a replica"));
+    }
+    log_role_request(cx, &format!("CLUSTER {subcommand} of the last slot accepted"));
+    Ok(())
 }
 
 /// Whether the action assigns this master's only slot to another node.
