@@ -176,6 +176,33 @@ fn the_remedy_is_logged_if_a_failed_master_returns_as_the_replica_of_an_absent_n
     assert_eq!(case.run(), Ok(Checked::Safety));
 }
 
+#[test]
+fn a_node_that_returns_before_the_fix_serves_the_slot_that_the_restored_master_has_forgotten() {
+    let mut deployment = Deployment::start(Topology::Cluster, &[ALWAYS], super::seed());
+    let world = &mut deployment.world;
+    let copy = world.disk(0).after_kill();
+    for change in [Change::MigrationIn, Change::Failover] {
+        change.apply(world).unwrap();
+        world.run_for(2000);
+    }
+    Absence { node: 3, loss: Loss::Killed, missed: None }.begin(&mut deployment).unwrap();
+    let world = &mut deployment.world;
+    world.kill(0);
+    world.replace_disk(0, copy);
+    world.start(0);
+    wait(world, "the restored master", |world| expect_ok(world, 0, "SET {b}new 1").is_ok()).unwrap();
+    world.start(3);
+    world.run_for(DETECTION_MS);
+
+    assert_eq!(ask(world, 0, &["GET", "{b}new"]).as_deref(), Some("1"));
+    assert!(serves(world, 3));
+    assert_eq!(myself(world, 3).slots.iter().collect::<Vec<_>>(), [Slot::new(INCOMING_SLOT).unwrap()]);
+    let shards = ask(world, 1, &["CLUSTER", "SHARDS"]).unwrap();
+    for range in [":0\n:5460\n".to_owned(), format!(":{INCOMING_SLOT}\n:{INCOMING_SLOT}\n")] {
+        assert!(shards.contains(&range), "{shards}");
+    }
+}
+
 /// What an absent node may miss after these changes: nothing, or a migration that follows a single other change.
 fn missed_changes(changes: &[Change]) -> Vec<Option<Change>> {
     let mut missed = vec![None];

@@ -288,10 +288,12 @@ fn shards(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     let ServerContext { server, reply, .. } = cx;
     let Some(cluster) = server.cluster.as_deref() else { return Ok(Outcome::Done) };
-    // Group the masters by shard ID, because a failed master stays in the same shard as its successor.
+    // Group the masters by shard ID, because a failed master stays in the same shard as its successor. A replaced
+    // master can return with slots that its successor lacks, and is then listed as a shard of its own.
     let mut shards: Vec<Vec<(NodeKey, &Node)>> = Vec::new();
     for (key, master) in cluster.nodes().iter().filter(|(_, node)| is_listed_master(node)) {
-        match shards.iter_mut().find(|shard| shard[0].1.shard_id == master.shard_id) {
+        let joins = |first: &Node| first.shard_id == master.shard_id && !(first.is_voter() && master.is_voter());
+        match shards.iter_mut().find(|shard| joins(shard[0].1)) {
             Some(shard) if master.slot_count > 0 => shard.insert(0, (key, master)),
             Some(shard) => shard.push((key, master)),
             None => shards.push(vec![(key, master)]),
