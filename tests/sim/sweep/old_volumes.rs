@@ -201,6 +201,47 @@ fn a_node_that_returns_before_the_fix_serves_the_slot_that_the_restored_master_h
     for range in [":0\n:5460\n".to_owned(), format!(":{INCOMING_SLOT}\n:{INCOMING_SLOT}\n")] {
         assert!(shards.contains(&range), "{shards}");
     }
+
+    let id = myself(world, 0).id;
+    expect_ok(world, 3, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {INCOMING_SLOT} {INCOMING_SLOT} NODE {id}")).unwrap();
+    wait(world, "the demotion", |world| master_of(world, 0) == Ok(0)).unwrap();
+    check_later_operations(world).unwrap();
+}
+
+#[test]
+fn a_restored_master_keeps_its_role_if_it_hears_the_master_that_it_replaced_first() {
+    let mut deployment = Deployment::start(Topology::Cluster, &[ALWAYS], super::seed());
+    let copy = deployment.world.disk(0).after_kill();
+    Change::Failover.apply(&mut deployment.world).unwrap();
+    deployment.run(2000);
+    Absence { node: 3, loss: Loss::Killed, missed: None }.begin(&mut deployment).unwrap();
+    let world = &mut deployment.world;
+    world.kill(0);
+    world.replace_disk(0, copy);
+    for other in [1, 2, 4, 5] {
+        world.pause(other, 500);
+    }
+    world.start(0);
+    world.start(3);
+    world.run_for(DETECTION_MS);
+    assert_eq!(master_of(world, 0), Ok(0));
+    assert!(is_served(&mut deployment, 0));
+}
+
+#[test]
+fn a_restarted_master_yields_to_its_restarted_successor_without_the_voters() {
+    let mut deployment = Deployment::start(Topology::Cluster, &[ALWAYS], super::seed());
+    Absence { node: 0, loss: Loss::Killed, missed: None }.begin(&mut deployment).unwrap();
+    let world = &mut deployment.world;
+    world.kill(3);
+    for other in [1, 2, 4, 5] {
+        world.freeze(other);
+    }
+    world.start(0);
+    world.start(3);
+    // A master that a majority confirms can serve after 2 s.
+    world.run_for(1500);
+    assert_eq!(master_of(world, 0), Ok(3));
 }
 
 /// What an absent node may miss after these changes: nothing, or a migration that follows a single other change.

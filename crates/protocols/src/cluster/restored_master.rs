@@ -8,9 +8,14 @@
 
 use super::node::{Node, NodeKey};
 use super::slots::SlotSet;
+use super::state::STARTUP_WAIT_US;
 use super::wire::{Body, Header, StatusFlags};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
+
+/// How long a restarted master waits for its recorded claim, before it yields to an unconfirmed master of its shard.
+/// That master does not confirm it, so it cannot serve before `STARTUP_WAIT_US`, and hears the other's claim in time.
+const RECORDED_CLAIM_WAIT_US: u64 = STARTUP_WAIT_US / 2;
 
 impl Cluster {
     /// Sends a master its recorded claim, if its ping has a lower epoch. The message takes the link of the pong, so the
@@ -32,6 +37,13 @@ impl Cluster {
         }
         let slots = Box::new(master.claimed_slots());
         self.send_on(link, Body::Update { node: master.id, config_epoch: master.config_epoch, slots });
+    }
+
+    /// Must this master still ignore an unconfirmed claim of `claimer`? If it yielded to a node that it has replaced,
+    /// that node would yield to the recorded claim, and each would replicate the other.
+    pub(super) fn awaits_recorded_claim(&self, claimer: NodeKey) -> bool {
+        let has_just_started = self.is_fenced() && self.now.mono.since(self.started) < RECORDED_CLAIM_WAIT_US;
+        has_just_started && self.nodes.get(claimer).is_some_and(|node| node.shard_id == self.nodes.myself().shard_id)
     }
 
     /// Handles an UPDATE about this node, which reports its recorded claim.
