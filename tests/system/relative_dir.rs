@@ -105,7 +105,10 @@ fn a_relative_include_finds_the_same_files_after_a_rewrite() {
             assert_eq!(site.start_and_rewrite(options).as_deref(), Some("data"), "{main_conf:?}");
             assert!(site.has_included_user.get(), "{main_conf:?}");
         }
-        assert!(!site.main_conf().contains("user app"), "{main_conf:?}");
+        let rewritten = site.main_conf();
+        assert!(!rewritten.contains("user app"), "{rewritten}");
+        let mut dir_lines = rewritten.lines().filter(|line| line.starts_with("dir "));
+        assert!(dir_lines.all(|line| line.starts_with("dir \"/")), "a start elsewhere would differ: {rewritten}");
     }
 }
 

@@ -8,9 +8,11 @@ use super::file::is_toml;
 use super::modules::sets_directives;
 use super::setting::Line;
 use super::table::{Config, DIRECTIVES};
-use super::words::{quote_if_needed, split_words};
+use super::words::{quote, quote_if_needed, split_words};
 use super::{Directive, Text};
 use std::collections::VecDeque;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// The comment line that precedes the directives that CONFIG REWRITE appends to the file.
@@ -140,26 +142,27 @@ impl OldFile {
         &mut self.line_indexes[index].1
     }
 
-    /// Excludes from the rewrite the `dir` lines before a relative `include`, unless they lead to `new_dir` anyway.
+    /// Keeps the `dir` lines before a relative `include`, as absolute paths, unless they lead to `new_dir` anyway.
     fn keep_dirs_of_includes(&mut self, start_dir: &Path, new_dir: &[u8]) {
-        let new_dir = String::from_utf8_lossy(new_dir);
         let mut current_dir = start_dir.to_path_buf();
-        let mut dir_count = 0;
+        let mut dirs = Vec::new();
         let mut kept_count = 0;
-        for line in &self.lines {
+        for (index, line) in self.lines.iter().enumerate() {
             let words = split_words(line).unwrap_or_default();
             let [name, argument] = words.as_slice() else { continue };
             if name.eq_ignore_ascii_case(b"dir") {
-                current_dir.push(&*String::from_utf8_lossy(argument));
-                dir_count += 1;
+                current_dir = current_dir.join(OsStr::from_bytes(argument)).components().collect();
+                dirs.push((index, current_dir.clone()));
             }
             let is_relative_include = name.eq_ignore_ascii_case(b"include") && !argument.starts_with(b"/");
-            if is_relative_include && current_dir != Path::new(&*new_dir) {
-                kept_count = dir_count;
+            if is_relative_include && current_dir != Path::new(OsStr::from_bytes(new_dir)) {
+                kept_count = dirs.len();
             }
         }
-        let dir_lines = self.line_indexes_of(b"dir");
-        dir_lines.drain(..kept_count.min(dir_lines.len()));
+        for (index, dir) in dirs.into_iter().take(kept_count) {
+            self.lines[index] = [&b"dir "[..], &quote(dir.as_os_str().as_bytes())].concat();
+            self.line_indexes_of(b"dir").retain(|other| *other != index);
+        }
     }
 
     /// Replaces the old lines that have the same key as a new line, and blanks obsolete ones. Returns the new lines
