@@ -1,5 +1,6 @@
 //! A master that may have been replaced does not raise its epoch by itself.
 
+use crate::ask;
 use crate::episodes::{Files, Setup, isolate};
 use crate::network::Verdict;
 use crate::scene::{A, B, Scene, serves};
@@ -150,4 +151,31 @@ fn a_master_from_an_old_volume_can_revoke_a_failover() {
     scene.world.freeze(B);
     scene.run(11_000);
     assert_eq!(scene.ask(A, "SET {b}later 1"), "+OK");
+}
+
+#[test]
+fn the_only_master_remembers_the_claim_of_a_successor_that_dies_while_both_restart() {
+    let [former, successor] = [0, 1];
+    let world = &mut World::new(1, 2, crate::CONFIG);
+    ask(world, former, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    ask(world, successor, &["CLUSTER", "MEET", "10.0.0.1", "6379"]);
+    let id = ask(world, former, &["CLUSTER", "MYID"]).expect("an ID");
+    let replicates =
+        |world: &mut World| ask(world, successor, &["CLUSTER", "REPLICATE", &id]).as_deref() == Some("+OK");
+    assert!(world.run_until(5000, replicates));
+    assert!(world.run_until(10_000, crate::is_whole));
+    world.kill(former);
+    ask(world, successor, &["CLUSTER", "FAILOVER", "TAKEOVER"]);
+    world.run_for(1000);
+    assert_eq!(ask(world, successor, &["SET", "key", "1"]).as_deref(), Some("+OK"));
+
+    // The successor's claim is unconfirmed while it loads its files.
+    world.kill(successor);
+    world.slow_disk(successor, 3_000_000);
+    world.start(successor);
+    world.start(former);
+    world.run_for(500);
+    world.kill(successor);
+    world.run_for(3000);
+    assert!(world.cluster(former).expect("the node runs").nodes().myself().is_replica());
 }

@@ -327,8 +327,12 @@ impl Cluster {
                 self.claim_released(sender, &header, &slots);
             }
             // An UPDATE about its own sender only repeats the claim in the header.
-            (Body::Update { node, .. }, Some(sender))
-                if node == header.sender && self.defers_claim(sender, &header) => {}
+            (Body::Update { node, config_epoch, slots }, Some(sender)) if node == header.sender => {
+                let must_wait = self.defers_claim(sender, &header) || self.postpone_claim(sender, &header);
+                if !must_wait {
+                    self.handle_update(&node, config_epoch, &slots);
+                }
+            }
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.handle_update(&node, config_epoch, &slots),
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
             (Body::Module { id: super::failback::KEEP, .. }, Some(sender)) => self.handle_keep(sender),

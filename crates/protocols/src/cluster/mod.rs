@@ -281,6 +281,8 @@ pub struct Cluster {
     needs_broadcast: bool,
     /// When this master last asked the other nodes about its slots because of a void claim (`unconfirmed_claim`).
     void_claim_asked_at: Option<MonoTime>,
+    /// The claim that this restarted master has heard, but not applied yet (`restored_master`).
+    postponed_claim: Option<Box<restored_master::PostponedClaim>>,
     /// Was this node a replica without data at the last cron?
     was_loading: bool,
     reported_role: Role,
@@ -390,6 +392,7 @@ impl Cluster {
             needs_state_update: true,
             needs_broadcast: false,
             void_claim_asked_at: None,
+            postponed_claim: None,
             was_loading: false,
             reported_role: Role::Master,
             reported_slots: SlotSet::default(),
@@ -456,6 +459,7 @@ impl Cluster {
             }
             self.heartbeat_cron();
             self.failure_cron();
+            self.postponed_claim_cron();
             self.confirmation_cron();
             self.election_cron();
             self.close_abandoned_links();

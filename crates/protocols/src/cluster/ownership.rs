@@ -110,6 +110,9 @@ impl Cluster {
             self.correct_stale_claim(sender, Some(sender), header);
             return;
         }
+        if self.postpone_claim(sender, header) {
+            return;
+        }
         let Some(node) = self.nodes.get_mut(sender) else { return };
         let is_master = header.is_from_master();
         if is_master {
@@ -179,7 +182,7 @@ impl Cluster {
 
     /// Records `epoch` as the configuration epoch of `master` and applies its claim with `apply_claim`. A node that was
     /// known as a replica becomes a master. Does nothing unless `epoch` is higher than the epoch known for the node.
-    fn apply_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
+    pub(super) fn apply_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
         node.note_claim(epoch, slots);

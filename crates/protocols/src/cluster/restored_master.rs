@@ -5,17 +5,27 @@
 //!
 //! The master takes no new epoch. It only repeats a claim that it has made before, or a part of one. That overrides
 //! neither a successor nor the target of a migration, so it needs no confirmation.
+//!
+//! If the master yielded to the replaced node before that UPDATE arrives, the node would yield to the recorded claim,
+//! and each would replicate the other. The master therefore postpones that node's claim briefly.
 
 use super::node::{Node, NodeKey};
 use super::slots::SlotSet;
-use super::state::STARTUP_WAIT_US;
+use super::unconfirmed_claim::is_unconfirmed;
 use super::wire::{Body, Header, StatusFlags};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
 
 /// How long a restarted master waits for its recorded claim, before it yields to an unconfirmed master of its shard.
-/// That master does not confirm it, so it cannot serve before `STARTUP_WAIT_US`, and hears the other's claim in time.
-const RECORDED_CLAIM_WAIT_US: u64 = STARTUP_WAIT_US / 2;
+const RECORDED_CLAIM_WAIT_US: u64 = 1_000_000;
+
+/// The newer claim of an unconfirmed master of this shard. This master stays fenced while it holds one.
+#[derive(Debug)]
+pub(super) struct PostponedClaim {
+    claimer: NodeKey,
+    epoch: u64,
+    slots: SlotSet,
+}
 
 impl Cluster {
     /// Sends a master its recorded claim, if its ping has a lower epoch. The message takes the link of the pong, so the
@@ -39,13 +49,6 @@ impl Cluster {
         self.send_on(link, Body::Update { node: master.id, config_epoch: master.config_epoch, slots });
     }
 
-    /// Must this master still ignore an unconfirmed claim of `claimer`? If it yielded to a node that it has replaced,
-    /// that node would yield to the recorded claim, and each would replicate the other.
-    pub(super) fn awaits_recorded_claim(&self, claimer: NodeKey) -> bool {
-        let has_just_started = self.is_fenced() && self.now.mono.since(self.started) < RECORDED_CLAIM_WAIT_US;
-        has_just_started && self.nodes.get(claimer).is_some_and(|node| node.shard_id == self.nodes.myself().shard_id)
-    }
-
     /// Handles an UPDATE about this node, which reports its recorded claim.
     pub(super) fn adopt_recorded_epoch(&mut self, epoch: u64, recorded_slots: &SlotSet) {
         let myself = self.nodes.myself();
@@ -65,6 +68,42 @@ impl Cluster {
         self.nodes.myself_mut().config_epoch = epoch;
         self.mark_changed(SaveNeed::Synced);
         self.announce_claim();
+    }
+
+    /// Postpones an unconfirmed claim from this master's shard, if this master has just started. Returns whether it did.
+    pub(super) fn postpone_claim(&mut self, claimer: NodeKey, header: &Header) -> bool {
+        if !self.awaits_recorded_claim() || !header.is_from_master() || !is_unconfirmed(header.status) {
+            return false;
+        }
+        let myself = self.nodes.myself();
+        let is_own_shard = self.nodes.get(claimer).is_some_and(|node| node.shard_id == myself.shard_id);
+        let epoch = header.config_epoch;
+        if !is_own_shard || epoch <= myself.config_epoch {
+            return false;
+        }
+        if self.postponed_claim.as_ref().is_none_or(|known| known.epoch <= epoch) {
+            self.postponed_claim = Some(Box::new(PostponedClaim { claimer, epoch, slots: header.slots.clone() }));
+        }
+        true
+    }
+
+    /// Drops a postponed claim that has become outdated, or applies it at the end of the wait. Its sender may be silent
+    /// by then.
+    pub(super) fn postponed_claim_cron(&mut self) {
+        let Some(claim) = self.postponed_claim.take() else { return };
+        let is_still_master = self.nodes.get(claim.claimer).is_some_and(Node::is_master);
+        if !is_still_master || claim.epoch <= self.nodes.myself().config_epoch {
+            return;
+        }
+        if self.awaits_recorded_claim() {
+            self.postponed_claim = Some(claim);
+        } else {
+            self.apply_newer_claim(claim.claimer, claim.epoch, &claim.slots);
+        }
+    }
+
+    fn awaits_recorded_claim(&self) -> bool {
+        self.is_fenced() && self.now.mono.since(self.started) < RECORDED_CLAIM_WAIT_US
     }
 }
 

@@ -7,8 +7,6 @@
 //! - Other shards defer the claim until a majority has confirmed the target, which rules out a successor.
 //! - Once the target has a successor, its claim is *void*: no node confirms it, or accepts it from a third node.
 //! - The source outbids a void claim, so that the target loses its last slots and becomes a replica.
-//!
-//! A master that has just restarted also defers such a claim from its own shard (`restored_master`).
 
 use super::node::{MYSELF, NodeKey};
 use super::slots::SlotSet;
@@ -28,7 +26,7 @@ impl Cluster {
         if is_my_master || !header.is_from_master() || !is_unconfirmed(header.status) {
             return false;
         }
-        self.awaits_recorded_claim(sender) || self.takes_from_another_shard(sender, header.config_epoch, &header.slots)
+        self.takes_from_another_shard(sender, header.config_epoch, &header.slots)
     }
 
     /// Is this a deferred claim that must never take effect, because its sender has been replaced?
@@ -99,6 +97,6 @@ impl Cluster {
 }
 
 /// Is the sender of this status a master that may not serve yet?
-fn is_unconfirmed(status: Status) -> bool {
+pub(super) fn is_unconfirmed(status: Status) -> bool {
     [StatusFlags::LOADING, StatusFlags::UNCONFIRMED, StatusFlags::YIELDING].into_iter().any(|flag| status.has(flag))
 }

@@ -129,7 +129,7 @@ impl Cluster {
         // A slot migration changes the owner without votes, so give the nodes outside the majority some time to object.
         let is_unanimous = self.authority.confirmations.is_unanimous(&self.nodes, self.now.mono);
         let awaits_objections = !is_unanimous && self.now.mono.since(self.started) < STARTUP_WAIT_US;
-        awaits_objections || self.awaits_newer_data(fence)
+        awaits_objections || self.postponed_claim.is_some() || self.awaits_newer_data(fence)
     }
 
     /// Must this master still wait for a node that may have data that it has lost?
