@@ -212,7 +212,7 @@ impl Waste {
         };
         // The keys count as freed even after a panic, because clients and eviction wait for that.
         drop(contain_panic(|| drop(self)));
-        // Whoever sees the count must also see the lower `used_memory`.
+        // A thread that reads the new count must also see the lower `used_memory`.
         alloc::publish_thread();
         done.fetch_add(keys, Ordering::Release);
     }
