@@ -25,7 +25,6 @@ mod released;
 #[doc(hidden)]
 pub use released::{base, dispatch, keyspace, persistence, replication, scripting, server, service, storage, types};
 pub use released::{config, reactor};
-use russet_admin::admin;
 #[doc(hidden)]
 pub use russet_core::{resp, spec};
 #[doc(hidden)]

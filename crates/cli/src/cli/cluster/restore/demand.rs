@@ -7,9 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use russet_core::internal::read_series;
-use russet_core::storage::alloc::{self, good_size};
-use russet_core::storage::{EntryRef, OwnedEntry, Type};
-use russet_core::types::hash::{HashRef, next_field_expiry};
 use russet_search::internal::Extension;
 use russet_search::prelude::*;
 
@@ -21,6 +18,9 @@ use crate::search::Budget;
 use crate::search::catalog::Catalog;
 use crate::search::index::Index;
 use crate::search::schema::{KeyType, Schema};
+use crate::storage::alloc::{self, good_size};
+use crate::storage::{EntryRef, OwnedEntry, Type};
+use crate::types::hash::{HashRef, next_field_expiry};
 
 /// A key's share of the key table, whose segments are at least 63 % full.
 const TABLE_BYTES_PER_KEY: u64 = 14;

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use russet_core::prelude::*;
-use russet_core::types::hash::next_field_expiry;
 
 use super::demand::{Demand, IndexDefinition, Meter};
 use super::target::{Layout, Target};
@@ -26,6 +25,7 @@ use crate::persistence::rdb::build::BuildLimits;
 use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
 use crate::types::compression::Codec;
+use crate::types::hash::next_field_expiry;
 
 /// Values smaller than this stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not
 /// measured.

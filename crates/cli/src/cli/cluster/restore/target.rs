@@ -1,7 +1,6 @@
 //! The server or cluster that receives a restore, and the settings that determine how much memory the keys need there.
 
 use futures_util::future::{try_join, try_join_all};
-use russet_core::config::{Config, Directive, Origin};
 
 use super::MARKER;
 use super::indexes::{self, ExistingIndex};
@@ -14,6 +13,7 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::cli::cluster::migrate::settled;
 use crate::cli::output::counted;
 use crate::cli::session::Session;
+use crate::config::{Config, Directive, Origin};
 
 /// The beginnings of the directives that select the encodings of values.
 const ENCODING_PREFIXES: [&str; 5] = ["hash-", "list-", "set-max-", "zset-", "array-"];

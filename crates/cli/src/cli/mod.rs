@@ -1,5 +1,5 @@
 //! The command line: chooses between the server, a sentinel and the tools. Deliberately absent: the server's
-//! options, which keep Redis's syntax (`config`). Called by `main`.
+//! options, which keep Redis's syntax (`config`). Called by `russet::cli::main`.
 
 mod check;
 mod check_aof;
@@ -82,10 +82,10 @@ Examples:
   echo 'maxmemory 128mb' | russet -         Read directives from standard input
 ";
 
-/// Runs the program. The name under which it was called selects the tool.
-pub fn main() -> ExitCode {
+/// Runs the program. The name under which it was called selects the tool. `commit` is the commit that was built.
+pub fn main(commit: Option<&'static str>) -> ExitCode {
     sys::end_at_closed_pipe();
-    if let Some(commit) = option_env!("RUSSET_BUILD_COMMIT") {
+    if let Some(commit) = commit {
         set_build_commit(commit);
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
