@@ -1,0 +1,143 @@
+//! Checks a cluster's slots, membership and shards.
+
+use super::Severity::{Critical, Notice, Warning};
+use super::{Checker, list, old_files};
+use crate::admin::survey::Node;
+use crate::admin::topology::abbreviate;
+
+impl Checker<'_> {
+    pub(super) fn cluster(&mut self) {
+        let survey = self.survey;
+        let uncovered = survey.uncovered_slots();
+        if !uncovered.is_empty() {
+            let remedy = match survey.owners().count() {
+                0 => "Form a cluster with `russet cluster create`, or join one with `russet cluster add-node`.",
+                _ => "Assign them with `russet cluster fix ADDR`.",
+            };
+            self.add(Critical, "uncovered-slots", format!("no master owns slots {}", abbreviate(&uncovered)), remedy);
+        }
+        let down: Vec<&Node> = survey.reachable().filter(|node| !node.is_cluster_up()).collect();
+        if !down.is_empty() {
+            let mut remedy =
+                "Every slot needs a running master, and every node must reach a majority of the masters.".to_owned();
+            if survey.owners().any(|node| node.error.is_some()) {
+                remedy += " If the unreachable nodes run at new addresses, introduce them with CLUSTER MEET.";
+            }
+            self.add(Critical, "cluster-down", format!("requests fail with CLUSTERDOWN on {}", list(&down)), &remedy);
+        }
+        let lacks_master = survey.reachable().any(|node| old_files::mutual_replica(survey, node).is_some());
+        if (1..3).contains(&survey.owners().count()) && !lacks_master {
+            let message = "automatic failover needs at least three masters".to_owned();
+            self.add(Warning, "few-masters", message, "Add masters with `russet cluster add-node ADDR NEW`.");
+        }
+        if survey.nodes.iter().all(|node| node.address.is_loopback()) {
+            self.add(
+                Notice,
+                "single-host",
+                "all nodes run on this machine".to_owned(),
+                "In production, spread each shard over several hosts.",
+            );
+        }
+        self.versions();
+    }
+
+    pub(super) fn node(&mut self, node: &Node) {
+        let survey = self.survey;
+        let address = &node.address;
+        let impact = if node.member.slots.is_empty() { Warning } else { Critical };
+        if let Some(error) = &node.error {
+            let remedy = match survey.replicas_of(node).find(|replica| replica.error.is_none()) {
+                _ if impact == Warning => {
+                    format!("Restart the node, or run `russet cluster remove-node ADDR {}`.", node.id())
+                }
+                Some(_)
+                    if survey
+                        .replicas_of(node)
+                        .all(|replica| replica.error.is_some() || survey.is_outside_in_sync_set(replica)) =>
+                {
+                    "Restart the master: no in-sync replica is reachable. If it is lost, see docs/durability.md."
+                        .to_owned()
+                }
+                Some(replica) => format!(
+                    "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
+                    replica.address
+                ),
+                None => "Restart the master unless it is only busy: it has no reachable replica. If the shard is \
+                         lost for good, run `russet cluster fix ADDR --forget-lost-shards`."
+                    .to_owned(),
+            };
+            return self.add(impact, "unreachable", error.to_string(), &remedy);
+        }
+        self.membership(node);
+        self.old_files(node);
+        let open = node.member.open_slots();
+        if !open.is_empty() {
+            let message = format!("{address} has slots in a key-by-key migration: {}", abbreviate(&open));
+            self.add(
+                Warning,
+                "open-slots",
+                message,
+                "If it was interrupted, complete it with `russet cluster fix ADDR`.",
+            );
+        }
+        self.health(node, impact);
+    }
+
+    fn membership(&mut self, node: &Node) {
+        let survey = self.survey;
+        let address = &node.address;
+        let remedy = "If this persists, check that the nodes reach each other's bus ports.";
+        if let Some(message) = survey.disagreement(node) {
+            self.add(Warning, "disagreement", message, remedy);
+        } else if let Some(extra) = node.view.iter().find(|member| survey.node(&member.id).is_none()) {
+            let message = format!("{address} knows node {} at {}, but other nodes do not", extra.id, extra.address);
+            self.add(Warning, "disagreement", message, remedy);
+        }
+        if let Some(master) = survey.indirect_master(node) {
+            let message = format!("{address} follows another replica, so it cannot replace {}", master.address);
+            let remedy = format!("If this persists, run `russet cli {address} CLUSTER REPLICATE {}`.", master.id());
+            self.add(Warning, "no-failover", message, &remedy);
+        }
+        let suspects = |observer: &&Node| {
+            observer.view.iter().any(|seen| seen.id == node.id() && (seen.has_flag("fail") || seen.has_flag("fail?")))
+        };
+        let observers: Vec<&Node> = survey.reachable().filter(suspects).collect();
+        if !observers.is_empty() {
+            self.add(
+                Warning,
+                "suspected",
+                format!("{address} replies, but is considered failed by {}", list(&observers)),
+                remedy,
+            );
+        }
+    }
+
+    pub(super) fn shard(&mut self, master: &Node) {
+        let address = &master.address;
+        let replicas: Vec<&Node> = self.survey.replicas_of(master).collect();
+        let add_replica =
+            format!("Start a node on another host, and run `russet cluster add-node ADDR NEW --replica-of {address}`.");
+        if master.member.slots.is_empty() {
+            if master.error.is_none() && self.survey.owners().count() > 0 {
+                let remedy = "Move slots to it with `russet cluster rebalance ADDR`.";
+                self.add(Notice, "empty-master", format!("master {address} owns no slots"), remedy);
+            }
+        } else if replicas.is_empty() {
+            self.add(Warning, "no-replica", format!("master {address} has no replica"), &add_replica);
+        } else if !address.is_loopback() && replicas.iter().all(|replica| replica.address.host == address.host) {
+            self.add(
+                Warning,
+                "single-host",
+                format!("master {address} and all its replicas share one host"),
+                "Run `russet cluster spread ADDR --move-replicas`, or add a replica on another host.",
+            );
+        } else if let zone = master.info.text("availability_zone")
+            && !zone.is_empty()
+            && replicas.iter().all(|replica| replica.info.text("availability_zone") == zone)
+            && self.survey.reachable().any(|node| ![zone, ""].contains(&node.info.text("availability_zone")))
+        {
+            let remedy = "Run `russet cluster spread ADDR --move-replicas`, or add a replica in another zone.";
+            self.add(Notice, "single-host", format!("master {address} and all its replicas run in {zone:?}"), remedy);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Checks the directives and users that the servers must share, and the authentication of the cluster bus.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::Severity::{Notice, Warning};
+use super::{Checker, list};
+use crate::admin::settings::{SHARED_DIRECTIVES, SHARED_SECRETS, Settings};
+use crate::admin::survey::Node;
+use crate::admin::users::in_canonical_order;
+
+impl Checker<'_> {
+    pub(super) fn directives(&mut self, all: &[&Settings<'_>]) {
+        for name in SHARED_DIRECTIVES.iter().chain(SHARED_SECRETS) {
+            if !self.is_cluster && name.contains("cluster") {
+                continue;
+            }
+            let groups = group_by(all, &|settings| settings.config.0.get(*name).cloned());
+            if groups.len() > 1 {
+                let describe = |(value, nodes): (&String, &Vec<&Node>)| match SHARED_SECRETS.contains(name) {
+                    true => format!("one value on {}", list(nodes)),
+                    false => format!("{value:?} on {}", list(nodes)),
+                };
+                let values: Vec<String> = groups.iter().map(describe).collect();
+                let remedy = match self.is_cluster {
+                    true => format!("Run `russet cluster set-config ADDR {name} VALUE`."),
+                    false => format!("Run `CONFIG SET {name} VALUE` and `CONFIG REWRITE` on each server."),
+                };
+                self.add(Warning, "config-differs", format!("{name} differs: {}", values.join("; ")), &remedy);
+            }
+        }
+    }
+
+    pub(super) fn users(&mut self, all: &[&Settings<'_>]) {
+        let names: BTreeSet<&String> = all.iter().flat_map(|settings| settings.users.0.keys()).collect();
+        for name in names {
+            let groups = group_by(all, &|settings| {
+                let rules = settings.users.text(name);
+                Some(if self.is_cluster { rules.to_owned() } else { in_canonical_order(rules) })
+            });
+            if groups.len() > 1
+                && let Some(minority) = groups.values().min_by_key(|nodes| nodes.len())
+            {
+                let message = format!("user {name:?} differs between {} and the other nodes", list(minority));
+                let remedy = match self.is_cluster {
+                    true => {
+                        "Users are not replicated. Compare them with `russet cluster call ADDR ACL LIST`, and \
+                              correct them with `russet cluster set-user`."
+                    }
+                    false => "Users are not replicated. Compare them with ACL LIST, and correct them with ACL SETUSER.",
+                };
+                self.add(Warning, "acl-differs", message, remedy);
+            }
+        }
+    }
+
+    pub(super) fn bus(&mut self, all: &[&Settings<'_>]) {
+        let mut open = Vec::new();
+        let mut severity = Notice;
+        for Settings { node, config, .. } in all {
+            if config.text("tls-cluster") != "yes" && config.text("cluster-bus-require-auth") != "yes" {
+                open.push(*node);
+                let is_loopback =
+                    |bind: &str| bind.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+                if !config.text("bind").split(' ').all(is_loopback) {
+                    severity = Warning;
+                }
+            }
+        }
+        if !open.is_empty() {
+            let remedy = "Set cluster-bus-secret on all nodes and then cluster-bus-require-auth, or use tls-cluster.";
+            self.add(severity, "open-bus", format!("the cluster bus is not authenticated on {}", list(&open)), remedy);
+        }
+    }
+}
+
+fn group_by<'a>(
+    all: &[&Settings<'a>],
+    value_of: &dyn Fn(&Settings<'a>) -> Option<String>,
+) -> BTreeMap<String, Vec<&'a Node>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for settings in all {
+        if let Some(value) = value_of(settings) {
+            groups.entry(value).or_default().push(settings.node);
+        }
+    }
+    groups
+}

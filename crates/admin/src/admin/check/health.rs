@@ -1,0 +1,108 @@
+//! Checks what INFO shows of each server, in a cluster or not: replication, persistence and versions.
+
+use std::collections::BTreeSet;
+
+use super::Severity::{self, Notice, Warning};
+use super::{Checker, LAG_BYTES_MAX, old_files};
+use crate::admin::survey::Node;
+
+impl Checker<'_> {
+    /// Checks a reachable node's replication and persistence. `impact` is the severity if the node cannot serve.
+    pub(super) fn health(&mut self, node: &Node, impact: Severity) {
+        let survey = self.survey;
+        let address = &node.address;
+        let info = &node.info;
+        let has_known_cause = self.is_locked_out(node) || old_files::mutual_replica(survey, node).is_some();
+        if node.is_loading() {
+            self.add(
+                impact,
+                "loading",
+                format!("{address} is loading data"),
+                "Wait. If this repeats, read the node's log.",
+            );
+        } else if !node.member.is_master() && !node.is_link_up() && !has_known_cause {
+            let cause = info.0.get("master_link_down_reason").map(|cause| format!(" ({cause})")).unwrap_or_default();
+            let message = format!("replica {address} is disconnected from its master{cause}");
+            self.add(
+                Warning,
+                "replica-down",
+                message,
+                "Read its log; check masterauth, tls-replication and free disk space.",
+            );
+        } else if let Some(lag @ LAG_BYTES_MAX..) = survey.lag_bytes(node) {
+            let message = format!("replica {address} is {} MiB behind its master", lag >> 20);
+            self.add(
+                Warning,
+                "replica-lag",
+                message,
+                "Check its CPU load, disk and network, and whether it is paused.",
+            );
+        }
+        self.lockouts(node);
+        self.compression(node);
+        self.sync_replication(node, impact);
+        let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
+        if let Some(field) = statuses.into_iter().find(|field| info.text(field) == "err") {
+            let remedy = "Read its log; check the free space and permissions of its directory.";
+            self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
+        }
+    }
+
+    fn compression(&mut self, node: &Node) {
+        if let Some(master) = self.survey.master_of(node)
+            && master.info.number("compression_saved_bytes") > 0
+            && !node.compresses_values()
+        {
+            let [plain, used] =
+                ["used_memory_uncompressed", "used_memory"].map(|name| master.info.number(name).div_ceil(1 << 20));
+            let address = &node.address;
+            let message =
+                format!("replica {address} does not compress values and needs {plain} MiB; its master uses {used} MiB");
+            let remedy = "Run a current Russet with value-compression on the replica, or give it that much memory.";
+            self.add(Warning, "replica-uncompressed", message, remedy);
+        }
+    }
+
+    fn sync_replication(&mut self, node: &Node, impact: Severity) {
+        let address = &node.address;
+        let reason = node.info.text("sync_replication_reason");
+        let (severity, remedy) = match node.sync_state() {
+            Some("down") => {
+                (impact, "Restart the nodes of the in-sync set, or follow docs/durability.md to force a takeover.")
+            }
+            _ if self.survey.is_outside_in_sync_set(node) => {
+                let remedy = "A current Russet rejoins once it has caught up with its master. If this persists, check its \
+                              version, CPU load, disk and network.";
+                return self.add(
+                    Warning,
+                    "sync-replication",
+                    format!("replica {address} is outside the in-sync set"),
+                    remedy,
+                );
+            }
+            Some("active" | "inactive" | "unguaranteed") if !reason.is_empty() && !node.member.slots.is_empty() => {
+                let remedy = match self.is_cluster {
+                    true => "Every master must run a current Russet, and reach its replicas and the other masters.",
+                    false => "The master needs replicas, and sentinels that all run a current Russet and reach it.",
+                };
+                (Warning, remedy)
+            }
+            _ => return,
+        };
+        let state = node.info.text("sync_replication_state");
+        self.add(
+            severity,
+            "sync-replication",
+            format!("synchronous replication is {state} on {address}: {reason}"),
+            remedy,
+        );
+    }
+
+    pub(super) fn versions(&mut self) {
+        let products: BTreeSet<_> = self.survey.reachable().map(Node::product).collect();
+        if products.len() > 1 {
+            let names: Vec<String> = products.iter().map(|(name, version)| format!("{name} {version}")).collect();
+            self.add(Notice, "mixed-versions", format!("the nodes run {}", names.join(", ")), "Complete the upgrade.");
+        }
+    }
+}
