@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::future::join_all;
 
-use super::migrate::{self, MigrationOptions, Scope};
+use super::slot_migration::{self, MigrationOptions, Scope};
 use super::{Seed, join, placement};
 use crate::admin::connection::FrameExt;
 use crate::admin::placement::{Layout, Shard};
@@ -37,7 +37,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let survey = migrate::settled(session, arguments.seed.address()).await?;
+    let survey = slot_migration::settled(session, arguments.seed.address()).await?;
     let new = join::inspect(session, &addresses(&arguments.new)).await?;
     let is_new = |id: &str| new.iter().any(|node| node.id() == id);
     for node in new.iter().filter(|node| survey.node(node.id()).is_none()) {
@@ -55,7 +55,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if !masters.is_empty() && !arguments.no_rebalance {
         let joining = masters.iter().copied().filter(|node| survey.owners().all(|owner| owner.id() != node.id()));
         let weights: Vec<(&Node, f64)> = survey.owners().chain(joining).map(|node| (node, 1.0)).collect();
-        moves = migrate::plan(session, &weights, Scope::All { threshold: 0.0 }, &arguments.migration).await?;
+        moves = slot_migration::plan(session, &weights, Scope::All { threshold: 0.0 }, &arguments.migration).await?;
     }
     concurrently(moves.iter().map(|planned| planned.require_access(session))).await?;
     let mut plan: Vec<String> = masters.iter().map(|node| format!("add {} as a master", node.address)).collect();
@@ -89,7 +89,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         }
     }
     join::join(session, &nodes, nodes.len() - new.len(), &replicas).await?;
-    let moved = migrate::apply(session, &moves, &arguments.migration).await?;
+    let moved = slot_migration::apply(session, &moves, &arguments.migration).await?;
     let text = format!("Added {} and moved {}.", counted(new.len(), "node"), counted(moved, "slot"));
     Ok(Outcome::message(text).with("moved_slots", moved))
 }

@@ -4,8 +4,8 @@
 
 use clap::Args;
 
-use super::migrate::{count_keys, settled};
 use super::replica_cycle::{self, Cycle};
+use super::slot_migration::{count_keys, settled};
 use super::{Seed, lost_shard};
 use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;

@@ -3,9 +3,6 @@
 
 mod add_node;
 mod backup;
-mod backup_list;
-mod backup_retention;
-mod backup_schedule;
 mod balance;
 mod call;
 mod check;
@@ -15,8 +12,6 @@ pub(super) mod failover;
 mod fix;
 pub(super) mod join;
 mod lost_shard;
-mod manifest;
-pub(super) mod migrate;
 mod misses;
 mod placement;
 pub(super) mod rdb_file;
@@ -27,6 +22,7 @@ mod restore;
 mod rollout;
 mod rotate_password;
 mod set_config;
+pub(super) mod slot_migration;
 mod spread;
 pub(super) mod status;
 mod users;
@@ -81,7 +77,7 @@ pub(super) enum Command {
     Backup(backup::Arguments),
     /// Show the age, keys, size and state of the backups in a directory
     #[command(after_help = "Exit code: 1 if the directory cannot be read, or if --verify or --max-age fails.")]
-    ListBackups(backup_list::Arguments),
+    ListBackups(backup::list::Arguments),
     /// Load a backup or RDB files into a running cluster of any size, or into one server
     Restore(restore::Arguments),
 }
@@ -127,7 +123,7 @@ impl Command {
 pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome> {
     match command {
         Command::Local(arguments) => return local::cluster(arguments, options).await,
-        Command::ListBackups(arguments) => return backup_list::run(arguments),
+        Command::ListBackups(arguments) => return backup::list::run(arguments),
         _ => {}
     }
     let endpoints = command.endpoints();

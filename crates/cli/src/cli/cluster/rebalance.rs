@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 
 use super::Seed;
-use super::migrate::{self, MigrationOptions, Scope};
+use super::slot_migration::{self, MigrationOptions, Scope};
 use crate::admin::Result;
 use crate::admin::survey::Survey;
 use crate::cli::endpoint::parse_node;
@@ -28,7 +28,7 @@ pub(in crate::cli) struct Arguments {
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let seed = arguments.seed.address();
-    let mut survey = migrate::settled(session, seed).await?;
+    let mut survey = slot_migration::settled(session, seed).await?;
     let mut given = BTreeMap::new();
     for (name, weight) in &arguments.weight {
         // Ignore a weight of zero for a replica: a drained master becomes a replica, and a repeated command still names
@@ -45,19 +45,19 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     };
     if obstacle(&survey)?.is_some() {
         session.survey_until(seed, &obstacle).await?;
-        survey = migrate::settled(session, seed).await?;
+        survey = slot_migration::settled(session, seed).await?;
     }
     let masters = survey.masters().filter(|node| node.is_cluster_up());
     let weights: Vec<_> = masters.map(|node| (node, given.get(node.id()).copied().unwrap_or(1.0))).collect();
     let scope = Scope::All { threshold: f64::from(arguments.threshold) / 100.0 };
-    let moves = migrate::plan(session, &weights, scope, &arguments.migration).await?;
+    let moves = slot_migration::plan(session, &weights, scope, &arguments.migration).await?;
     if moves.is_empty() {
         return Ok(Outcome::message("The cluster is balanced.".to_owned()).with("moved_slots", 0));
     }
     if let Some(dry_run) = session.options.confirm(&moves.iter().map(ToString::to_string).collect::<Vec<_>>())? {
         return Ok(dry_run);
     }
-    let moved = migrate::apply(session, &moves, &arguments.migration).await?;
+    let moved = slot_migration::apply(session, &moves, &arguments.migration).await?;
     Ok(Outcome::message(format!("Moved {}.", counted(moved, "slot"))).with("moved_slots", moved))
 }
 

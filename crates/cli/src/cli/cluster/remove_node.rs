@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::migrate::{self, MigrationOptions, Scope};
+use super::slot_migration::{self, MigrationOptions, Scope};
 use super::{Seed, join, lost_shard, placement};
 use crate::admin::address::Address;
 use crate::admin::placement::Layout;
@@ -55,9 +55,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let Some(seed) = initial.owners().find(stays).map(|node| &node.address) else {
         bail!("no master with slots would remain in the cluster of {}", arguments.seed.address());
     };
-    let survey = migrate::settled(session, seed).await?;
+    let survey = slot_migration::settled(session, seed).await?;
     let weights: Vec<(&Node, f64)> = survey.owners().map(|node| (node, f64::from(stays(&node)))).collect();
-    let moves = migrate::plan(session, &weights, Scope::Drain, &arguments.migration).await?;
+    let moves = slot_migration::plan(session, &weights, Scope::Drain, &arguments.migration).await?;
     let orphans = reassign_orphans(&survey, &leaving)?;
     let mut plan: Vec<String> = moves.iter().map(ToString::to_string).collect();
     plan.extend(describe(&survey, &leaving, &orphans, arguments));
@@ -65,10 +65,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(dry_run);
     }
 
-    let moved = migrate::apply(session, &moves, &arguments.migration).await?;
+    let moved = slot_migration::apply(session, &moves, &arguments.migration).await?;
     tokio::time::sleep(REDIRECT_PERIOD).await;
     // Survey the cluster again, because a failover since the plan was made may have given slots to a leaving node.
-    let survey = migrate::settled(session, seed).await?;
+    let survey = slot_migration::settled(session, seed).await?;
     if let Some(node) = survey.owners().find(|node| !stays(node)) {
         bail!("{} owns slots again, so no node was removed; repeat the command", node.address);
     }

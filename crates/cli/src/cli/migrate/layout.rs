@@ -7,7 +7,7 @@ use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::cli::cluster::join;
-use crate::cli::cluster::migrate::settled;
+use crate::cli::cluster::slot_migration::settled;
 use crate::cli::output::counted;
 use crate::cli::session::{Session, concurrently};
 

@@ -8,8 +8,8 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::backup_schedule::{Label, is_interrupted};
 use super::manifest::{self, Backup};
+use super::schedule::{Label, is_interrupted};
 use crate::admin::Result;
 use crate::cli::output::{Outcome, PathContext, table};
 
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Arguments {
     cluster_name: Option<String>,
 }
 
-pub(super) struct Listed {
+pub(crate) struct Listed {
     dir: PathBuf,
     label: Option<Label>,
     /// None without a valid manifest.
@@ -52,7 +52,7 @@ enum State {
     Damaged(String),
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut backups = list(&arguments.dir)?;
     backups.retain(|listed| arguments.selects(listed));
     let mut problems = Vec::new();
@@ -86,7 +86,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// The backups in `dir` and in its direct subdirectories, newest first.
-pub(super) fn list(dir: &Path) -> Result<Vec<Listed>> {
+pub(crate) fn list(dir: &Path) -> Result<Vec<Listed>> {
     let mut backups = Vec::from_iter(Listed::inspect(dir));
     for entry in fs::read_dir(dir).at(dir)? {
         let path = entry.at(dir)?.path();
@@ -101,7 +101,7 @@ pub(super) fn list(dir: &Path) -> Result<Vec<Listed>> {
 }
 
 /// A table of the backups, followed by the cause of each damage.
-pub(super) fn render(backups: &[Listed]) -> String {
+pub(crate) fn render(backups: &[Listed]) -> String {
     let mut text = table("BACKUP AGE KEYS SIZE STATE", backups.iter().map(Listed::to_row).collect());
     for cause in backups.iter().filter_map(Listed::damage) {
         text += &format!("{cause}\n");

@@ -9,35 +9,35 @@ use std::path::{Path, PathBuf};
 use russet_reactor::internal::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::rdb_file;
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
 use crate::base::slot::{SLOTS, Slot};
+use crate::cli::cluster::rdb_file;
 use crate::cli::output::PathContext;
 use crate::cluster::slots::SlotSet;
 
-pub(super) const NAME: &str = "manifest.json";
+pub(crate) const NAME: &str = "manifest.json";
 /// Marks an unfinished backup, and is locked while the backup runs.
-pub(super) const PARTIAL_NAME: &str = "manifest.json.partial";
+pub(crate) const PARTIAL_NAME: &str = "manifest.json.partial";
 const VERSION: u32 = 1;
 
 /// A backup, as its validated manifest describes it.
 #[derive(Clone)]
-pub(super) struct Backup {
-    pub(super) dir: PathBuf,
+pub(crate) struct Backup {
+    pub(crate) dir: PathBuf,
     /// Unix time in seconds.
-    pub(super) started_at: u64,
+    pub(crate) started_at: u64,
     /// Each file's entry and slots.
-    pub(super) files: Vec<(Entry, SlotSet)>,
+    pub(crate) files: Vec<(Entry, SlotSet)>,
     /// None unless a schedule has written the backup, and in releases up to 0.6.0.
-    pub(super) keys_by_slot: Option<SlotCounts>,
-    pub(super) falls: Vec<RecordedFall>,
+    pub(crate) keys_by_slot: Option<SlotCounts>,
+    pub(crate) falls: Vec<RecordedFall>,
 }
 
 /// The stored form of `Backup`. Every release ignores the fields that it does not know.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Manifest {
+pub(crate) struct Manifest {
     version: u32,
     started_at: u64,
     files: Vec<Entry>,
@@ -48,33 +48,33 @@ pub(super) struct Manifest {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) name: String,
-    pub(super) bytes: u64,
-    pub(super) sha256: String,
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) sha256: String,
     /// The slots that the manifest assigns to this file, as ranges such as `0-5460 9000`.
-    pub(super) slots: String,
+    pub(crate) slots: String,
     /// The number of the file's keys that are in `slots`.
-    pub(super) keys: u64,
+    pub(crate) keys: u64,
     /// The address of the master that produced the file.
-    pub(super) source: String,
+    pub(crate) source: String,
 }
 
-/// A loss of keys for which a schedule spares an earlier backup; see `backup_retention`.
+/// A loss of keys for which a schedule spares an earlier backup; see `retention`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct RecordedFall {
+pub(crate) struct RecordedFall {
     /// The directory name of the last backup before the fall.
-    pub(super) after: String,
-    pub(super) slots: String,
+    pub(crate) after: String,
+    pub(crate) slots: String,
 }
 
 /// The number of keys in each slot. As text, the numbers are separated by spaces.
 #[derive(Clone)]
-pub(super) struct SlotCounts(Vec<u32>);
+pub(crate) struct SlotCounts(Vec<u32>);
 
 impl Backup {
     /// Reads and validates the manifest in `dir`.
-    pub(super) fn read(dir: &Path) -> Result<Backup> {
+    pub(crate) fn read(dir: &Path) -> Result<Backup> {
         #[derive(Deserialize)]
         struct Header {
             version: u32,
@@ -108,7 +108,7 @@ impl Backup {
         Ok(Backup { dir: dir.to_owned(), started_at: manifest.started_at, files, keys_by_slot, falls: manifest.falls })
     }
 
-    pub(super) fn to_manifest(&self) -> Manifest {
+    pub(crate) fn to_manifest(&self) -> Manifest {
         Manifest {
             version: VERSION,
             started_at: self.started_at,
@@ -118,16 +118,16 @@ impl Backup {
         }
     }
 
-    pub(super) fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.entries().map(|entry| entry.keys).fold(0, u64::saturating_add)
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.entries().map(|entry| entry.bytes).fold(0, u64::saturating_add)
     }
 
     /// Fails if a file is missing or truncated.
-    pub(super) fn check_sizes(&self) -> Result<()> {
+    pub(crate) fn check_sizes(&self) -> Result<()> {
         for entry in self.entries() {
             let path = self.dir.join(&entry.name);
             let bytes = file_size(&path)?;
@@ -138,7 +138,7 @@ impl Backup {
         Ok(())
     }
 
-    pub(super) fn check_checksums(&self) -> Result<()> {
+    pub(crate) fn check_checksums(&self) -> Result<()> {
         for entry in self.entries() {
             let path = self.dir.join(&entry.name);
             entry.check_checksum(&path, &sha256(&path)?)?;
@@ -152,7 +152,7 @@ impl Backup {
 }
 
 impl Entry {
-    pub(super) fn check_checksum(&self, path: &Path, sha256: &str) -> Result<()> {
+    pub(crate) fn check_checksum(&self, path: &Path, sha256: &str) -> Result<()> {
         if self.sha256 != sha256 {
             bail!("{} is corrupt: its checksum differs from the manifest's", path.display());
         }
@@ -166,12 +166,12 @@ impl SlotCounts {
         (counts.len() == SLOTS).then_some(SlotCounts(counts))
     }
 
-    pub(super) fn increment(&mut self, slot: Slot) {
+    pub(crate) fn increment(&mut self, slot: Slot) {
         let count = &mut self.0[slot.index()];
         *count = count.saturating_add(1);
     }
 
-    pub(super) fn sum(&self, slots: &SlotSet) -> u64 {
+    pub(crate) fn sum(&self, slots: &SlotSet) -> u64 {
         slots.iter().map(|slot| u64::from(self.0[slot.index()])).sum()
     }
 }
@@ -190,7 +190,7 @@ impl fmt::Display for SlotCounts {
 }
 
 /// Fails for a pipe or a device, which cannot be read twice.
-pub(super) fn file_size(path: &Path) -> Result<u64> {
+pub(crate) fn file_size(path: &Path) -> Result<u64> {
     let metadata = fs::metadata(path).at(path)?;
     if !metadata.is_file() {
         bail!("{} is not a regular file", path.display());
@@ -198,21 +198,21 @@ pub(super) fn file_size(path: &Path) -> Result<u64> {
     Ok(metadata.len())
 }
 
-pub(super) fn shard_file_name(number: usize) -> String {
+pub(crate) fn shard_file_name(number: usize) -> String {
     format!("russet-shard-{number:03}.rdb")
 }
 
-pub(super) fn is_shard_file(path: &Path) -> bool {
+pub(crate) fn is_shard_file(path: &Path) -> bool {
     let number =
         || path.file_name()?.to_str()?.strip_prefix("russet-shard-")?.strip_suffix(".rdb")?.parse::<usize>().ok();
     number().is_some()
 }
 
-pub(super) fn shard_files(dir: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn shard_files(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(rdb_file::list(dir)?.into_iter().filter(|path| is_shard_file(path)).collect())
 }
 
-pub(super) fn sha256(path: &Path) -> Result<String> {
+pub(crate) fn sha256(path: &Path) -> Result<String> {
     let mut file = File::open(path).at(path)?;
     let mut digest = Context::new(&SHA256);
     let mut buffer = vec![0; 256 << 10];

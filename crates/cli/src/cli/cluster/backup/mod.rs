@@ -4,6 +4,11 @@
 //! the snapshot began, in the same process and config epoch. A slot that left and returned would have changed the
 //! epoch. Slots without a valid snapshot are fetched from their new owners in another round.
 
+pub(super) mod list;
+pub(super) mod manifest;
+mod retention;
+mod schedule;
+
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write};
@@ -19,19 +24,19 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use super::Seed;
-use super::backup_retention::{Census, History};
-use super::backup_schedule::{self, Backups, Schedule};
-use super::manifest::{self, Backup, Entry, SlotCounts, shard_files};
-use super::rdb_file::RdbFile;
 use crate::admin::address::Address;
 use crate::admin::check::RESTORE_MARKER;
 use crate::admin::connection::Connection;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::{abbreviate, all_slots, common_slots};
 use crate::admin::{Result, bail};
+use crate::cli::cluster::rdb_file::RdbFile;
 use crate::cli::output::{BYTES, Outcome, PathContext, bar, counted, note};
 use crate::cli::session::Session;
 use crate::cluster::slots::SlotSet;
+use manifest::{Backup, Entry, SlotCounts, shard_files};
+use retention::{Census, History};
+use schedule::{Backups, Schedule};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const EOF_MARK_BYTES: usize = 40;
@@ -43,7 +48,7 @@ pub(in crate::cli) struct Arguments {
     /// The directory to create; an existing backup is never overwritten
     dir: PathBuf,
     #[command(flatten)]
-    schedule: backup_schedule::Arguments,
+    schedule: schedule::Arguments,
 }
 
 /// A backup's response to the data of an incomplete restore.
@@ -59,8 +64,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let Some(keep) = arguments.schedule.keep else { return run_once(session, seed, &arguments.dir).await };
     let sources = match &arguments.schedule.cluster_name {
         Some(name) => vec![name.clone()],
-        None if session.options.dry_run => backup_schedule::identify(&survey_now(session, seed).await?),
-        None => backup_schedule::identify(&await_survey(session, seed).await?),
+        None if session.options.dry_run => schedule::identify(&survey_now(session, seed).await?),
+        None => schedule::identify(&await_survey(session, seed).await?),
     };
     let schedule = Schedule::new(&arguments.schedule, &arguments.dir, sources);
     if session.options.dry_run
@@ -104,7 +109,7 @@ async fn run_scheduled(
     // A directory that cannot be deleted prevents neither the backup nor the other deletions.
     let mut failures = Vec::new();
     for path in &backups.interrupted {
-        if let Err(error) = backup_schedule::delete(path) {
+        if let Err(error) = schedule::delete(path) {
             failures.push(error.message);
         }
     }
@@ -125,7 +130,7 @@ async fn run_scheduled(
     }
     let mut deleted = Vec::new();
     for path in rotation.obsolete {
-        if let Err(error) = backup_schedule::delete(&path) {
+        if let Err(error) = schedule::delete(&path) {
             failures.push(error.message);
             continue;
         }
@@ -155,7 +160,7 @@ async fn write_dated(
     let written = append_to_history(session, survey, &dir, &mut backups.complete).await;
     if written.is_err() {
         // If this fails too, the next run deletes the directory.
-        let _ = backup_schedule::delete(&dir);
+        let _ = schedule::delete(&dir);
     }
     written
 }

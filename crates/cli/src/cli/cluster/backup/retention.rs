@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 
 use super::manifest::{Backup, RecordedFall, SlotCounts};
-use super::rdb_file::RdbFile;
 use crate::admin::Result;
 use crate::admin::survey::Survey;
 use crate::admin::topology::{abbreviate, common_slots, parse_slots};
+use crate::cli::cluster::rdb_file::RdbFile;
 use crate::cli::output::counted;
 use crate::cluster::slots::SlotSet;
 

@@ -1,4 +1,4 @@
-//! `russet cluster backup --keep`: the dated backups in one directory. `backup_retention` chooses which to delete.
+//! `russet cluster backup --keep`: the dated backups in one directory. `retention` chooses which to delete.
 //!
 //! Each backup has a label, which is written before its data. Only a directory whose label names it, this schedule and
 //! this cluster is ever deleted.
@@ -15,8 +15,8 @@ use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::backup_retention::{Census, History};
 use super::manifest::{self, Backup};
+use super::retention::{Census, History};
 use crate::admin::Result;
 use crate::admin::survey::{Node, Survey};
 use crate::cli::output::{PathContext, counted, note};

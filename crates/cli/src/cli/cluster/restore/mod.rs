@@ -2,6 +2,7 @@
 //! following redirections. After a failover, acknowledged keys may be missing, so the restore fails and must be repeated.
 
 mod demand;
+mod files;
 mod indexes;
 mod marker;
 mod memory;

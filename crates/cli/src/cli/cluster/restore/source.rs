@@ -1,12 +1,13 @@
-//! Finds the files to restore, and verifies them completely before the cluster is changed.
+//! Verifies and measures the files to restore completely, before the cluster is changed.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use indicatif::ProgressBar;
 use russet_core::prelude::*;
 
 use super::demand::{Demand, IndexDefinition, Meter};
+use super::files::{SourceFile, find_files};
 use super::target::{Layout, Target};
 use super::writer::encode_payload;
 use super::{Arguments, MARKER};
@@ -15,9 +16,8 @@ use crate::admin::{Result, bail};
 use crate::base::crc::crc64;
 use crate::base::hash::HashSeed;
 use crate::base::sha::sha256_hex;
-use crate::cli::cluster::backup_list;
-use crate::cli::cluster::manifest::{self, Backup, Entry};
-use crate::cli::cluster::rdb_file::{self, RdbFile};
+use crate::cli::cluster::backup::manifest;
+use crate::cli::cluster::rdb_file::RdbFile;
 use crate::cli::key_filter::KeyFilter;
 use crate::cli::output::{BYTES, bar};
 use crate::cluster::slots::SlotSet;
@@ -30,14 +30,6 @@ use crate::types::hash::next_field_expiry;
 /// Values smaller than this stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not
 /// measured.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
-
-#[derive(Clone)]
-pub(super) struct SourceFile {
-    path: PathBuf,
-    slots: SlotSet,
-    /// The file's manifest entry. None for a plain RDB file.
-    entry: Option<Entry>,
-}
 
 /// The properties of a value for which a master or its replicas may be too old.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -259,42 +251,4 @@ impl Source {
             self.samples.insert(kind, payload.clone());
         }
     }
-}
-
-impl SourceFile {
-    fn check_checksum(&self) -> Result<()> {
-        let Some(entry) = &self.entry else { return Ok(()) };
-        entry.check_checksum(&self.path, &manifest::sha256(&self.path)?)
-    }
-}
-
-fn find_files(path: &Path) -> Result<Vec<SourceFile>> {
-    let plain = |path: PathBuf| SourceFile { path, slots: all_slots(), entry: None };
-    if !path.is_dir() {
-        return Ok(vec![plain(path.to_owned())]);
-    }
-    if path.join(manifest::NAME).exists() {
-        let backup = Backup::read(path)?;
-        backup.check_sizes()?;
-        let listed =
-            |(entry, slots): (Entry, SlotSet)| SourceFile { path: path.join(&entry.name), slots, entry: Some(entry) };
-        return Ok(backup.files.into_iter().map(listed).collect());
-    }
-    let paths = rdb_file::list(path)?;
-    if path.join(manifest::PARTIAL_NAME).exists() || paths.iter().any(|path| manifest::is_shard_file(path)) {
-        bail!("{} is an incomplete backup: {} is missing", path.display(), manifest::NAME);
-    }
-    // Reject an AOF directory: its base RDB file lacks all writes since the last rewrite.
-    if paths.iter().any(|path| path.to_string_lossy().ends_with(".base.rdb")) {
-        bail!("{} is an AOF directory; convert it with `russet convert` first", path.display());
-    }
-    if paths.is_empty() {
-        let backups = backup_list::list(path)?;
-        if backups.is_empty() {
-            bail!("{} contains neither a backup nor RDB files", path.display());
-        }
-        let listing = backup_list::render(&backups);
-        bail!("{} is a directory of backups; pass the path of one of them:\n{}", path.display(), listing.trim_end());
-    }
-    Ok(paths.into_iter().map(plain).collect())
 }

@@ -10,7 +10,7 @@ use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::{SLOTS, Slot};
-use crate::cli::cluster::migrate::settled;
+use crate::cli::cluster::slot_migration::settled;
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 use crate::config::{Config, Directive, Origin};
