@@ -206,11 +206,7 @@ impl Connection {
     }
 
     pub fn error_reply(&self, message: &str) -> Error {
-        let kind = match message.split(' ').next() {
-            Some("NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED") => ErrorKind::Denied,
-            _ => ErrorKind::Reply,
-        };
-        Error { kind, ..self.failure(message) }
+        Error::of_reply(&self.address, message)
     }
 
     pub fn failure(&self, cause: &str) -> Error {
@@ -218,7 +214,7 @@ impl Connection {
     }
 
     fn fault(&self, fault: Fault, cause: &str) -> Error {
-        Error { kind: ErrorKind::Connection(fault), message: format!("{}: {cause}", self.address) }
+        Error::new(ErrorKind::Connection(fault), format!("{}: {cause}", self.address))
     }
 
     fn io_error(&self, error: &io::Error) -> Error {
@@ -229,7 +225,7 @@ impl Connection {
             io::ErrorKind::TimedOut => Fault::TimedOut,
             _ => Fault::Other,
         };
-        self.fault(fault, &format!("{}{}", reason(error), if may_need_tls { TLS_HINT } else { "" }))
+        self.fault(fault, &format!("{}{}", reason(error), if may_need_tls { TLS_HINT } else { "" })).caused_by(error)
     }
 
     fn timed_out(&self) -> Error {

@@ -186,10 +186,7 @@ impl Node {
 
     async fn query_expecting(client: &Client, address: &Address, id: &str) -> Result<Node> {
         if address.host.is_empty() || address.port == 0 {
-            return Err(Error {
-                kind: ErrorKind::Connection(Fault::Other),
-                message: format!("node {id} has no known address"),
-            });
+            return Err(Error::new(ErrorKind::Connection(Fault::Other), format!("node {id} has no known address")));
         }
         let node = Node::query(client, address).await?;
         if node.id() != id {

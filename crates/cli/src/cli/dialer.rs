@@ -255,7 +255,7 @@ impl Connector for Dialer {
                     std::io::ErrorKind::TimedOut => ErrorKind::Connection(Fault::TimedOut),
                     _ => ErrorKind::Connection(Fault::Other),
                 };
-                Error { kind, message: format!("cannot connect to {target}{transport}: {}", reason(&error)) }
+                Error::new(kind, format!("cannot connect to {target}{transport}: {}", reason(&error))).caused_by(&error)
             })?;
             let mut connection = Connection::new(address.clone(), stream, self.timeout);
             let mut denial = None;
@@ -277,13 +277,13 @@ async fn log_in(connection: &mut Connection, user: &[u8], password: &[u8]) -> Re
         match connection.call_bytes(&[b"AUTH", password]).await {
             // Continue and authenticate by name, because a certificate may have logged the connection in as another
             // user.
-            Err(error) if error.message.contains("without any password configured") => {}
+            Err(error) if error.reply().contains("without any password configured") => {}
             // The denial of protected mode contains these words too.
-            Err(error) if error.kind == ErrorKind::Reply && error.message.contains("no password is set") => {
+            Err(error) if error.code() == "ERR" && error.reply().contains("no password is set") => {
                 return Ok(());
             }
-            Err(error) if error.message.ends_with("ERR invalid password") => {
-                return Err(Error { kind: ErrorKind::Denied, ..error });
+            Err(error) if error.reply() == "ERR invalid password" => {
+                return Err(error.with_kind(ErrorKind::Denied));
             }
             result => return result.map(drop),
         }

@@ -81,9 +81,7 @@ pub(super) async fn pipeline(
     connection.send(&requests).await?;
     for _ in 0..count {
         replies.push(match connection.reply().await {
-            Err(error) if [": MOVED ", ": ASK ", ": WRONGTYPE "].iter().any(|code| error.message.contains(code)) => {
-                Frame::Null
-            }
+            Err(error) if matches!(error.code(), "MOVED" | "ASK" | "WRONGTYPE") => Frame::Null,
             reply => reply?,
         });
     }

@@ -56,7 +56,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
         };
         match result {
             Ok(()) => return Ok(Outcome::message("PONG".to_owned())),
-            Err(Error { kind: ErrorKind::Reply | ErrorKind::Denied, message }) if arguments.live => {
+            Err(Error { kind: ErrorKind::Reply | ErrorKind::Denied, message, .. }) if arguments.live => {
                 return Ok(Outcome::message(message));
             }
             Err(error) => deadline.retry(error).await?,
@@ -109,5 +109,5 @@ pub(super) async fn require_ready(client: &Client, address: &Address) -> Result<
     } else {
         return Ok(());
     };
-    Err(Error { kind: ErrorKind::Reply, message: format!("{address} is not ready: {cause}") })
+    Err(Error::new(ErrorKind::Reply, format!("{address} is not ready: {cause}")))
 }

@@ -14,7 +14,7 @@ use super::check::report::{EXIT_CODES, UNKNOWN};
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
 use super::{check, check_config, client, cluster, estimate, local, migrate, ping, secrets};
-use crate::admin::{Error, Result};
+use crate::admin::{Error, Result, TlsFault};
 
 const DESCRIPTION: &str = "\
 Russet serves clients of Redis and Valkey. Without a subcommand it starts a server. CONFIG is a redis.conf file, a .toml \
@@ -200,14 +200,17 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
 }
 
 fn with_missing_option(error: Error) -> Error {
-    if error.message.contains(": NOAUTH") {
-        error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
-    } else if error.message.contains("CertificateRequired") {
-        error.with_hint("The server requires a client certificate; pass --cert and --key.")
-    } else if error.message.contains("UnknownIssuer") {
-        error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
-    } else {
-        error
+    match error.tls_fault() {
+        Some(TlsFault::CertificateRequired) => {
+            error.with_hint("The server requires a client certificate; pass --cert and --key.")
+        }
+        Some(TlsFault::UnknownIssuer) => {
+            error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
+        }
+        None if error.code() == "NOAUTH" => {
+            error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
+        }
+        None => error,
     }
 }
 

@@ -157,7 +157,7 @@ async fn fetch_settings<'a>(
 }
 
 fn not_permitted() -> Error {
-    Error { kind: ErrorKind::Denied, message: "this user lacks the permission".to_owned() }
+    Error::new(ErrorKind::Denied, "this user lacks the permission".to_owned())
 }
 
 fn loss_code(domain: Domain) -> &'static str {
@@ -198,7 +198,7 @@ impl Checker<'_> {
     ) -> Vec<&'r Settings<'s>> {
         if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
             let subject = "configuration, users and the logins between nodes were not checked on every node";
-            if !self.is_cluster && error.message.contains("unknown command") {
+            if !self.is_cluster && error.is_unknown_command() {
                 // The reply is not quoted, because it may contain the secret name of CONFIG.
                 let remedy = "Restrict these commands by ACL rules instead. Under Sentinel, --sentinel-config \
                               supplies the name of CONFIG.";

@@ -43,7 +43,7 @@ impl Charge {
             [&self.bytes, &self.budget.bytes, &CONSOLE_BYTES].map(|sum| sum.fetch_add(bytes, Relaxed) + bytes);
         if user > USER_BYTES_MAX || total > TOTAL_BYTES_MAX {
             let message = "The data in transit is too large for the console's memory limit".to_owned();
-            return Err(Error { kind: ErrorKind::Connection(Fault::Other), message });
+            return Err(Error::new(ErrorKind::Connection(Fault::Other), message));
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ impl Dialer {
             }
             Some(index) => return Ok(Target::Peer(state.members[index].internal_address.clone())),
         };
-        Err(Error { kind, message: format!("{address}: {cause}") })
+        Err(Error::new(kind, format!("{address}: {cause}")))
     }
 
     fn reserve_link(&self) -> Option<Arc<()>> {
@@ -109,10 +109,7 @@ impl Dialer {
 impl Connector for Dialer {
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {
         Box::pin(async move {
-            let failure = |cause: &str| Error {
-                kind: ErrorKind::Connection(Fault::Other),
-                message: format!("{address}: {cause}"),
-            };
+            let failure = |cause: &str| Error::new(ErrorKind::Connection(Fault::Other), format!("{address}: {cause}"));
             let target = self.resolve(address)?;
             let reservation = self.reserve_link().ok_or_else(|| failure("the console has too many connections"))?;
             let opened = tokio::time::timeout(TIMEOUT, self.open(target)).await.map_err(|_| failure("no response"))?;

@@ -148,14 +148,13 @@ async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<C
     connection.timeout = REPLY_TIMEOUT;
     connection.on_allocate = Some(Box::new(move |bytes| charge.add(bytes)));
     connection.send(&requests).await?;
-    let prefix = format!("{}: ", connection.address);
     for _ in commands {
         let reply = match connection.reply().await {
             Ok(reply) => reply,
             Err(error) if error.is_connection_failure() => {
                 return Err(error.with_hint("The command may have been executed.").into());
             }
-            Err(error) => Frame::Error(error.message.strip_prefix(&prefix).unwrap_or(&error.message).into()),
+            Err(error) => Frame::Error(error.reply().into()),
         };
         connection.reply_bytes_max = connection.reply_bytes_max.saturating_sub(memory_bytes(&reply));
         replies.push(reply);

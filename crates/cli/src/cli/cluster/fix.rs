@@ -346,7 +346,7 @@ impl<'a> Repair<'a> {
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await?;
         match client.call(&owner.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await {
             // This error is expected from an owner that lost its last slot and has become a replica.
-            Err(error) if !error.message.contains("only with") => Err(error),
+            Err(error) if !error.reply().contains("only with") => Err(error),
             _ => Ok(()),
         }
     }

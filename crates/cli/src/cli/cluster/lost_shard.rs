@@ -97,10 +97,10 @@ pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[
         for id in ids {
             let mut deadline = session.options.deadline();
             while let Err(error) = session.client.call(&node.address, &["CLUSTER", "FORGET", id]).await
-                && !error.message.contains("Unknown node")
+                && !error.is_unknown_node()
             {
                 // A replica of a removed master may be loading the data of its new master, so LOADING is tolerated.
-                if !error.message.contains(": LOADING ") {
+                if error.code() != "LOADING" {
                     return Err(error);
                 }
                 deadline.extend();

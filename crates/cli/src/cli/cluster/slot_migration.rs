@@ -302,10 +302,10 @@ async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &Sl
             let (state, cause) =
                 migrations.first().map_or(("failed", "see their logs"), |last| (&last.state, &last.message));
             let kind = if state.starts_with("cancel") { ErrorKind::Other } else { ErrorKind::Reply };
-            return Err(Error {
+            return Err(Error::new(
                 kind,
-                message: format!("migration from {} to {}: {state}: {cause}", source.address, target.address),
-            });
+                format!("migration from {} to {}: {state}: {cause}", source.address, target.address),
+            ));
         }
     }
 }

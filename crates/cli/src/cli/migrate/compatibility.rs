@@ -138,7 +138,7 @@ pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BT
         return Ok(BTreeSet::new());
     }
     match client.call(address, &["FT._LIST"]).await {
-        Err(error) if ["unknown command", "upgrade every master"].iter().any(|cause| error.message.contains(cause)) => {
+        Err(error) if error.is_unknown_command() || error.reply().contains("upgrade every master") => {
             Ok(BTreeSet::new())
         }
         reply => {

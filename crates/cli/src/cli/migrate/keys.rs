@@ -269,8 +269,7 @@ pub(super) fn describe(db: u16, key: &[u8]) -> String {
 
 /// Did a failover, a restart, a slot migration or a slow script cause this error?
 pub(super) fn is_unavailable(error: &Error) -> bool {
-    let code = error.message.split(' ').nth(1).unwrap_or_default();
-    error.is_connection_failure() || error.kind == ErrorKind::Reply && UNAVAILABLE.contains(&code)
+    error.is_connection_failure() || UNAVAILABLE.contains(&error.code())
 }
 
 /// Converts the error for an unknown or forbidden command to None.

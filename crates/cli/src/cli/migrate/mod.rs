@@ -109,6 +109,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         return Box::pin(copy::run(arguments, options)).await;
     }
     replicate(arguments, options).await.map_err(|error| {
+        // The message is searched, because it may list the replies of several servers as obstacles.
         let restrictions =
             ["unknown command", "NOPERM", "no permissions", "' not found", "may replicate", "'auth' command"];
         if restrictions.iter().any(|text| error.message.contains(text)) { error.with_hint(COPY_HINT) } else { error }

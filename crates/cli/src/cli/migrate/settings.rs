@@ -290,7 +290,7 @@ impl Changes<'_> {
             command.extend(invalid.iter().map(|word| word.as_bytes()));
             match connection.call_bytes(&command).await {
                 Err(error) if error.kind != ErrorKind::Reply => return Err(error),
-                Err(error) if !error.message.contains(&format!("'{}'", invalid[0])) => {
+                Err(error) if !error.reply().contains(&format!("'{}'", invalid[0])) => {
                     let name = command[2].escape_ascii();
                     findings
                         .obstacles

@@ -38,7 +38,7 @@ pub(super) async fn forget(client: &Client, pods: &[Node]) -> Result<()> {
                 continue;
             }
             match client.call(&pod.address, &["CLUSTER", "FORGET", &lost.id]).await {
-                Err(error) if !error.message.contains("Unknown node") => return Err(error),
+                Err(error) if !error.is_unknown_node() => return Err(error),
                 _ => {}
             }
         }

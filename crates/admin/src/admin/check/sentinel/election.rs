@@ -105,7 +105,7 @@ impl Checker<'_> {
                 let remedy = "Set RUSSET_SENTINEL_PASSWORD, and pass --sentinel-user if needed. docs/check.md lists \
                               the permissions.";
                 self.add(Warning, "not-checked", format!("sentinel not checked: {error}"), remedy);
-            } else if error.message.contains("No such master") {
+            } else if error.reply().starts_with("ERR No such master") {
                 let message = format!("sentinel {address} does not monitor this master, but others count on its vote");
                 self.add(
                     Warning,

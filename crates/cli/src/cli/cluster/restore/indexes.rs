@@ -58,7 +58,7 @@ pub(super) async fn probe_drop(session: &Session<'_>, master: &Node, catalog: &C
     for definition in catalog.definitions() {
         let name: &[u8] = &definition.schema.name;
         if let Err(error) = connection.call_bytes(&[b"FT.INFO", name]).await
-            && (error.is_connection_failure() || error.message.contains("permissions to query the index"))
+            && (error.is_connection_failure() || error.reply().contains("permissions to query the index"))
         {
             return Err(error);
         }
@@ -76,7 +76,7 @@ pub(super) async fn create_all(session: &Session<'_>, master: &Node, catalog: &C
     let mut connection = session.client.connect(&master.address).await?;
     for words in commands {
         match connection.call_bytes(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
-            Err(error) if error.message.contains("Index already exists") => {}
+            Err(error) if error.reply().contains("Index already exists") => {}
             result => drop(result?),
         }
     }
@@ -85,7 +85,7 @@ pub(super) async fn create_all(session: &Session<'_>, master: &Node, catalog: &C
 
 async fn drop_if_exists(connection: &mut Connection, name: &[u8]) -> Result<()> {
     match connection.call_bytes(&[b"FT.DROPINDEX", name]).await {
-        Err(error) if error.message.ends_with(&catalog::not_found(name).to_string()) => Ok(()),
+        Err(error) if error.reply().ends_with(&catalog::not_found(name).to_string()) => Ok(()),
         result => result.map(drop),
     }
 }

@@ -113,7 +113,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 }
 
 fn is_out_of_memory(error: &Error) -> bool {
-    error.message.contains(": OOM")
+    error.code() == "OOM"
 }
 
 async fn write(

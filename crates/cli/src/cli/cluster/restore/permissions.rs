@@ -94,7 +94,7 @@ async fn first_denied<'k>(connection: &mut Connection, keys: &'k [Vec<u8>]) -> R
     for key in keys {
         match connection.reply().await {
             Err(error) if error.is_connection_failure() => return Err(error),
-            Err(error) if error.message.contains("NOPERM") => return Ok(Some(key.as_slice())),
+            Err(error) if error.code() == "NOPERM" => return Ok(Some(key.as_slice())),
             _ => {}
         }
     }

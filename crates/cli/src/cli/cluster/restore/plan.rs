@@ -174,7 +174,7 @@ async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<
     connection.send(&requests).await?;
     if let Err(error) = connection.reply().await
         && !is_out_of_memory(&error)
-        && !error.message.contains("DUMP payload")
+        && !error.reply().contains("DUMP payload")
     {
         return Err(error);
     }

@@ -173,7 +173,7 @@ impl<'a> Writer<'a> {
     /// The error with which the reader has stopped.
     async fn reader_error(&mut self) -> Error {
         match (&mut self.reader).await {
-            Ok(Err(error)) if error.message.contains(": MOVED ") => {
+            Ok(Err(error)) if error.code() == "MOVED" => {
                 error.with_hint("A failover or a slot migration has occurred.")
             }
             Ok(Err(error)) => error,

@@ -279,7 +279,7 @@ async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
     let mut connection = client.connect(&node.address).await?;
     let capabilities = ["REPLCONF", "capa", "eof", "capa", "redis-8.12"];
     let [psync, user, replconf] = connection.pipeline([&["PSYNC"], &["ACL", "WHOAMI"], &capabilities]).await?;
-    let exists = psync.is_err_and(|error| error.message.contains("wrong number"));
+    let exists = psync.is_err_and(|error| error.reply().starts_with("ERR wrong number"));
     let user = optional(user)?.map_or(String::new(), |user| user.text());
     let verdict = optional(connection.call(&["ACL", "DRYRUN", &user, "PSYNC", "?", "-1"]).await)?;
     Ok(exists && verdict.is_none_or(|verdict| verdict.bytes() == b"OK") && optional(replconf)?.is_some())

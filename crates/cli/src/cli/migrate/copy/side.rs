@@ -261,5 +261,5 @@ fn is_stable_master(node: &Node) -> bool {
 }
 
 fn unavailable(message: String) -> Error {
-    Error { kind: ErrorKind::Connection(Fault::Other), message }
+    Error::new(ErrorKind::Connection(Fault::Other), message)
 }
