@@ -113,6 +113,35 @@ fn a_relative_include_finds_the_same_files_after_a_rewrite() {
 }
 
 #[test]
+fn a_rewrite_follows_the_dir_of_an_included_file() {
+    for (last_lines, dir) in [("", "base/data"), ("dir ../../data\n", "data")] {
+        let site = Site::new("", &["data", "base/data"]);
+        let root = site.root.display();
+        fs::write(site.root.join("base.conf"), format!("dir {root}/base\n")).unwrap();
+        fs::write(site.root.join("base/data/users.conf"), "user app on nopass\n").unwrap();
+        let main_conf = format!("include {root}/base.conf\ndir data\ninclude user*.conf\n{last_lines}");
+        fs::write(site.root.join("main.conf"), main_conf).unwrap();
+        for _ in 0..3 {
+            assert_eq!(site.start_and_rewrite(&[]).as_deref(), Some(dir));
+            assert!(site.has_included_user.get());
+            assert!(!site.main_conf().contains("user app"), "{}", site.main_conf());
+        }
+    }
+}
+
+#[test]
+fn a_rewritten_file_needs_no_directory_that_was_only_passed_through() {
+    for main_conf in ["dir old/../conf.d\ninclude *.conf\n", "dir old\ndir ../conf.d\ninclude *.conf\ndir ../data\n"] {
+        let site = Site::with_included_user(main_conf);
+        fs::create_dir(site.root.join("old")).unwrap();
+        let dir = site.start_and_rewrite(&[]);
+        fs::remove_dir(site.root.join("old")).unwrap();
+        assert_eq!(site.start_and_rewrite(&[]), dir, "{main_conf:?}");
+        assert!(site.has_included_user.get(), "{main_conf:?}");
+    }
+}
+
+#[test]
 fn a_rewrite_saves_the_users_of_a_pattern_that_the_next_start_resolves_elsewhere() {
     let site = Site::with_included_user("");
     for _ in 0..3 {

@@ -53,14 +53,14 @@ pub mod subkey {
 
 /// See `rewrite::rewrite_file_from`.
 pub fn rewrite_file_from(
-    start_dir: Option<&std::path::Path>,
+    dir_after: Option<rewrite::DirResolver<'_>>,
     path: &[u8],
     old: &[u8],
     config: &crate::config::Config,
     owned: &[rewrite::Owned<'_>],
     extent: rewrite::Extent,
 ) -> Result<Vec<u8>, String> {
-    rewrite::rewrite_file_from(start_dir, path, old, config, owned, extent)
+    rewrite::rewrite_file_from(dir_after, path, old, config, owned, extent)
 }
 
 /// Loads a configuration, and names the directives that its included files override.

@@ -3,7 +3,7 @@
 
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use russet_core::internal::{ExternalDefinition, find_external_definitions};
@@ -34,17 +34,26 @@ struct RelativeFiles<'a> {
     main_file: Option<&'a [u8]>,
 }
 
+impl ConfigSources {
+    fn files_with<'a>(&'a self, main_file: &'a [u8]) -> RelativeFiles<'a> {
+        RelativeFiles { start_dir: &self.start_dir, dir: self.start_dir.clone(), main_file: Some(main_file) }
+    }
+}
+
 impl DefinitionSource for ConfigSources {
     fn read(&self, main_file: &[u8]) -> Vec<ExternalDefinition> {
         let sources =
             Sources { path: self.line.path.as_deref(), stdin: Some(&self.stdin), options: &self.line.options };
-        let mut files =
-            RelativeFiles { start_dir: &self.start_dir, dir: self.start_dir.clone(), main_file: Some(main_file) };
-        find_external_definitions(sources, &mut files)
+        find_external_definitions(sources, &mut self.files_with(main_file))
     }
 
-    fn start_dir(&self) -> &Path {
-        &self.start_dir
+    fn dir_after(&self, main_file: &[u8]) -> Vec<u8> {
+        let sources = Sources { path: self.line.path.as_deref(), stdin: None, options: &[] };
+        let mut files = self.files_with(main_file);
+        // The search follows every `dir` and `include`, as a start does.
+        find_external_definitions(sources, &mut files);
+        let dir = files.dir.canonicalize().unwrap_or(files.dir);
+        dir.into_os_string().into_vec()
     }
 }
 

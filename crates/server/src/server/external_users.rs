@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::path::Path;
 
 use russet_core::internal::{ExternalDefinition, rewrite_file_from};
 
@@ -28,8 +27,8 @@ const CHANGED_NAMES_MAX: usize = 1000;
 pub trait DefinitionSource: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The definitions that a start would find if the main file had this content.
     fn read(&self, main_file: &[u8]) -> Vec<ExternalDefinition>;
-    /// The working directory before the first `dir` line.
-    fn start_dir(&self) -> &Path;
+    /// The absolute working directory of a start that has read a main file with this content, but no options yet.
+    fn dir_after(&self, main_file: &[u8]) -> Vec<u8>;
 }
 
 /// Configuration lines without their directive, by directive and name.
@@ -82,12 +81,15 @@ pub fn rewrite_with_users(
     extent: Extent,
 ) -> Result<Vec<u8>, String> {
     let path = server.identity.config_file.clone();
-    let start_dir = server.ext().external_users.source.as_ref().map(|source| source.start_dir().to_path_buf());
-    let rewrite =
-        |owned: &[Owned<'_>]| rewrite_file_from(start_dir.as_deref(), path.as_bytes(), old, config, owned, extent);
-    let without_users = rewrite(&owned)?;
+    let rewrite = |server: &Server, owned: &[Owned<'_>]| match &server.ext().external_users.source {
+        Some(source) => {
+            rewrite_file_from(Some(&|lines| source.dir_after(lines)), path.as_bytes(), old, config, owned, extent)
+        }
+        None => rewrite_file_from(None, path.as_bytes(), old, config, owned, extent),
+    };
+    let without_users = rewrite(server, &owned)?;
     owned.extend(lines_to_write(server, &without_users));
-    rewrite(&owned)
+    rewrite(server, &owned)
 }
 
 /// The lines to add to `main_file`. Logs each conflict that the operator must resolve before the next start.
