@@ -155,8 +155,25 @@ fn a_master_from_an_old_volume_can_revoke_a_failover() {
 
 #[test]
 fn the_only_master_remembers_the_claim_of_a_successor_that_dies_while_both_restart() {
+    let mut world = after_the_death_of_a_loading_successor();
+    world.run_for(3000);
+    assert!(world.cluster(0).expect("the node runs").nodes().myself().is_replica());
+}
+
+#[test]
+fn the_only_master_remembers_that_claim_through_a_further_restart() {
+    let mut world = after_the_death_of_a_loading_successor();
+    world.kill(0);
+    world.start(0);
+    world.run_for(3000);
+    assert!(world.cluster(0).expect("the node runs").nodes().myself().is_replica());
+}
+
+/// Node 0 was the only master, and has restarted together with its successor, which has died again.
+fn after_the_death_of_a_loading_successor() -> World {
     let [former, successor] = [0, 1];
-    let world = &mut World::new(1, 2, crate::CONFIG);
+    let mut own_world = World::new(1, 2, crate::CONFIG);
+    let world = &mut own_world;
     ask(world, former, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
     ask(world, successor, &["CLUSTER", "MEET", "10.0.0.1", "6379"]);
     let id = ask(world, former, &["CLUSTER", "MYID"]).expect("an ID");
@@ -176,6 +193,5 @@ fn the_only_master_remembers_the_claim_of_a_successor_that_dies_while_both_resta
     world.start(former);
     world.run_for(500);
     world.kill(successor);
-    world.run_for(3000);
-    assert!(world.cluster(former).expect("the node runs").nodes().myself().is_replica());
+    own_world
 }

@@ -102,8 +102,10 @@ impl Cluster {
         }
     }
 
+    /// The only master of a cluster does not wait. A postponed claim is not saved, and no other master would repeat it
+    /// after a restart.
     fn awaits_recorded_claim(&self) -> bool {
-        self.is_fenced() && self.now.mono.since(self.started) < RECORDED_CLAIM_WAIT_US
+        self.nodes.quorum() > 1 && self.is_fenced() && self.now.mono.since(self.started) < RECORDED_CLAIM_WAIT_US
     }
 }
 
