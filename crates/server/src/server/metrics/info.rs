@@ -82,7 +82,7 @@ const SECTIONS: &[Section] = &[
 ];
 
 /// The sections of a sentinel, which has no data.
-const OF_SENTINELS: [&str; 5] = ["server", "clients", "stats", "cpu", "sentinel"];
+const OF_SENTINELS: [&str; 6] = ["server", "tls", "clients", "stats", "cpu", "sentinel"];
 
 /// The text of the wanted sections; without any, the default sections.
 pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
