@@ -3,9 +3,8 @@
 use std::fs;
 
 use super::group::{Group, MASTER, PLAIN, REPLICA, SENTINELS, Setup};
-use super::{await_finding, await_ok};
+use super::{await_finding, await_ok, for_each_product};
 use crate::cluster_tool::harness::{RUSSET, expect};
-use crate::environment;
 use crate::wait::wait_until;
 
 const NO_CANDIDATE: &str = "-failover-abort-no-good-slave";
@@ -27,19 +26,6 @@ const LEAST_PRIVILEGE: Setup<'_> = Setup {
                 +sentinel|sentinels +sentinel|myid +sentinel|ckquorum +sentinel|config",
     ..PLAIN
 };
-
-/// Runs a scenario with the servers and sentinels of each product.
-fn for_each_product(scenario: impl Fn(&str) + Sync) {
-    let references =
-        ["RUSSET_TEST_REDIS_7", "RUSSET_TEST_ORACLE", "RUSSET_TEST_VALKEY"].map(environment::reference_server);
-    std::thread::scope(|scope| {
-        for program in references.iter().flatten() {
-            let thread = std::thread::Builder::new().name(program.clone());
-            thread.spawn_scoped(scope, || scenario(program)).expect("a thread");
-        }
-        scenario(RUSSET);
-    });
-}
 
 #[test]
 fn a_healthy_group_is_found_from_any_node_and_fails_over() {

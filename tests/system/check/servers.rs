@@ -4,14 +4,9 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use super::{await_finding, await_ok};
+use super::{await_finding, await_ok, follow_remedy, for_each_product, remedy, start_server};
 use crate::cluster_tool::harness::{Lab, RUSSET, expect};
 use crate::environment;
-
-fn start_server(lab: &mut Lab, node: u16, program: &str, options: &str) {
-    lab.start(node, program, &format!("--cluster-enabled no {options}"));
-    lab.ok(&format!("ping @{node} --ready --wait 55"));
-}
 
 #[test]
 fn a_single_server_is_ok_until_it_refuses_writes() {
@@ -52,6 +47,46 @@ fn a_chain_of_replicas_is_found_from_any_server() {
     await_finding(&lab, "@2 -a secret", "warning replica-down", ":@1");
     lab.ok("cli @1 -a secret REPLICAOF 127.0.0.1 @2");
     await_finding(&lab, "@2 -a secret", "critical disagreement", "should be the master");
+}
+
+#[test]
+fn a_replica_that_could_not_apply_a_write_is_reported_until_it_has_resynced() {
+    for_each_product(|program| {
+        let mut lab = Lab::new();
+        let replica = "--replicaof 127.0.0.1 @0 --replica-read-only no";
+        start_server(&mut lab, 0, program, "");
+        start_server(&mut lab, 1, program, replica);
+        await_ok(&lab, "@0", 2);
+        let diverge = |lab: &Lab, key: &str| {
+            lab.call::<()>(1, &format!("SET {key} string"));
+            lab.call::<()>(0, &format!("SADD {key} member"));
+            await_finding(lab, "@0", "warning replica-diverged", ":@1 could not apply 1 of")
+        };
+        let report = diverge(&lab, "first");
+        lab.stop(1, Signal::TERM);
+        if remedy(&report, "replica-diverged").contains("without its RDB file") {
+            fs::remove_file(lab.dir.join("1/dump.rdb")).expect("an RDB file");
+        }
+        start_server(&mut lab, 1, program, replica);
+        await_ok(&lab, "@0", 2);
+        assert_eq!(lab.call::<String>(1, "TYPE first"), "set");
+
+        follow_remedy(&lab, &diverge(&lab, "second"), "replica-diverged");
+        await_ok(&lab, "@0", 2);
+    });
+}
+
+#[test]
+fn a_replica_needs_as_many_databases_as_its_master() {
+    let mut lab = Lab::new();
+    start_server(&mut lab, 0, RUSSET, "--databases 32");
+    start_server(&mut lab, 1, RUSSET, "--replicaof 127.0.0.1 @0");
+    start_server(&mut lab, 2, RUSSET, "--replicaof 127.0.0.1 @0 --databases 64");
+    let report = await_finding(&lab, "@0", "warning config-differs", ":@1 has 16 databases, but its master has 32");
+    assert!(remedy(&report, "config-differs").contains("`databases 32`"));
+    lab.stop(1, Signal::TERM);
+    start_server(&mut lab, 1, RUSSET, "--replicaof 127.0.0.1 @0 --databases 32");
+    await_ok(&lab, "@0", 3);
 }
 
 #[test]

@@ -35,6 +35,8 @@ type AllocationHook = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
 pub struct Connection {
     stream: Box<dyn Stream>,
     pub(crate) address: Address,
+    /// The user that AUTH has logged in, if the connector records it.
+    pub user: Option<Vec<u8>>,
     /// Bytes that were received and not yet consumed.
     pub input: BytesMut,
     /// How long a read or write may make no progress before it fails.
@@ -53,6 +55,7 @@ impl Connection {
         Connection {
             stream,
             address,
+            user: None,
             input: BytesMut::new(),
             timeout,
             reply_bytes_max: REPLY_BYTES_MAX,

@@ -6,6 +6,7 @@ use super::Result;
 use super::address::Address;
 use super::client::{Client, Fields};
 use super::connection::FrameExt;
+use crate::base::slot::Slot;
 
 /// The variant of the migration commands: Redis's or Valkey's. Russet implements both.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,14 @@ pub struct Migration {
 }
 
 impl Migration {
+    pub fn has_slot(&self, slot: Slot) -> bool {
+        let range_of = |text: &str| {
+            let (first, last) = text.split_once('-').unwrap_or((text, text));
+            Some(first.parse::<usize>().ok()?..=last.parse().ok()?)
+        };
+        self.slots.split([' ', ',']).filter_map(range_of).any(|range| range.contains(&slot.index()))
+    }
+
     /// Running and finished migrations, the newest first.
     pub async fn list(client: &Client, address: &Address, dialect: Dialect) -> Result<Vec<Migration>> {
         let (command, names): (&[&str], _) = match dialect {

@@ -7,7 +7,7 @@ use super::client::{Client, Fields};
 use super::connection::FrameExt;
 use super::survey::Node;
 use super::users::{find_user, missing_rules_in, parse_users, with_rules};
-use crate::acl::{Access, Catalog, NewChannels, User};
+use crate::acl::{Access, Catalog, NewChannels, Request, User};
 use crate::commands::FAMILIES;
 use crate::server::{CommandTable, permission};
 
@@ -42,8 +42,10 @@ const OTHER_DIRECTIVES: &[&str] = &[
     "bind",
     "cluster-allow-replica-migration",
     "cluster-bus-previous-secret",
+    "cluster-manual-failover-timeout",
     "cluster-preferred-endpoint-type",
     "cluster-replica-no-failover",
+    "databases",
     "maxclients",
     "port",
     "protected-mode",
@@ -68,6 +70,20 @@ pub struct Settings<'a> {
     pub masterauth: Vec<u8>,
     /// INFO's TLS section.
     pub(super) certificates: Fields,
+}
+
+/// A directive that makes a master refuse writes while it has fewer than `count` replicas of a kind.
+pub struct RequiredReplicas {
+    pub directive: &'static str,
+    pub kind: ReplicaKind,
+    pub count: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaKind {
+    Connected,
+    /// Members of the in-sync set, which only Russet joins.
+    InSyncSet,
 }
 
 impl<'a> Settings<'a> {
@@ -105,8 +121,21 @@ impl<'a> Settings<'a> {
         !matches!(self.config.text("tls-auth-clients-user"), "" | "off")
     }
 
+    /// The numbers of replicas without which this node, as a master, refuses writes.
+    pub fn required_replicas(&self) -> Vec<RequiredReplicas> {
+        let mut required = Vec::new();
+        if self.config.number("min-replicas-max-lag") > 0 {
+            required.push((ReplicaKind::Connected, "min-replicas-to-write"));
+        }
+        if self.is_enabled("sync-replication") {
+            required.push((ReplicaKind::InSyncSet, "min-sync-replicas"));
+        }
+        let with_count = |(kind, directive)| RequiredReplicas { kind, directive, count: self.config.number(directive) };
+        required.into_iter().map(with_count).collect()
+    }
+
     pub fn user(&self, name: &str) -> Option<User> {
-        find_user(&CATALOG, &self.users, name)
+        server_user(&self.users, name)
     }
 
     /// Applies ACL rules to this copy of a user, as ACL SETUSER would.
@@ -131,6 +160,24 @@ pub fn invalid_rule(name: &str, rules: &[Vec<u8>]) -> Option<usize> {
 /// The ACL rules that the user lacks to run these commands, such as `+psync +config|set`.
 pub fn missing_rules(user: &User, commands: &[&str]) -> Option<String> {
     missing_rules_in(&CATALOG, user, commands)
+}
+
+pub(super) fn server_user(users: &Fields, name: &str) -> Option<User> {
+    find_user(&CATALOG, users, name)
+}
+
+/// May the user run a command such as `memory|usage` with this key, in database 0?
+pub(crate) fn may_use_key(user: &User, command: &str, key: &str, access: Access) -> bool {
+    let Some(number) = CATALOG.find(command.as_bytes()) else { return false };
+    let request = Request {
+        command: number,
+        argv: &[command.as_bytes(), key.as_bytes()],
+        first_arg: 1,
+        keys: vec![(1, access)],
+        dbs: vec![(0, 0)],
+        ..Request::default()
+    };
+    user.check(&request).is_ok()
 }
 
 pub(super) fn writes_every_key(user: &User) -> bool {

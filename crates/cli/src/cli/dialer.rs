@@ -262,7 +262,11 @@ impl Connector for Dialer {
             for (user, password) in self.credentials.iter().chain(&self.fallbacks) {
                 match log_in(&mut connection, user, password).await {
                     Err(error) if error.kind == ErrorKind::Denied => denial = denial.or(Some(error)),
-                    result => return result.map(|()| connection),
+                    Err(error) => return Err(error),
+                    Ok(()) => {
+                        connection.user = Some(user.clone());
+                        return Ok(connection);
+                    }
                 }
             }
             denial.map_or(Ok(connection), Err)

@@ -1,8 +1,10 @@
 //! Checks a cluster's slots, membership and shards.
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Checker, list, old_files};
+use super::{Checker, list, loss_code, old_files};
+use crate::admin::placement::Domain;
 use crate::admin::survey::Node;
+use crate::admin::survival::{Survival, Verdict, takeover_advice};
 use crate::admin::topology::abbreviate;
 
 impl Checker<'_> {
@@ -42,29 +44,12 @@ impl Checker<'_> {
     }
 
     pub(super) fn node(&mut self, node: &Node) {
-        let survey = self.survey;
         let address = &node.address;
         let impact = if node.member.slots.is_empty() { Warning } else { Critical };
         if let Some(error) = &node.error {
-            let remedy = match survey.replicas_of(node).find(|replica| replica.error.is_none()) {
-                _ if impact == Warning => {
-                    format!("Restart the node, or run `russet cluster remove-node ADDR {}`.", node.id())
-                }
-                Some(_)
-                    if survey
-                        .replicas_of(node)
-                        .all(|replica| replica.error.is_some() || survey.is_outside_in_sync_set(replica)) =>
-                {
-                    "Restart the master: no in-sync replica is reachable. If it is lost, see docs/durability.md."
-                        .to_owned()
-                }
-                Some(replica) => format!(
-                    "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
-                    replica.address
-                ),
-                None => "Restart the master unless it is only busy: it has no reachable replica. If the shard is \
-                         lost for good, run `russet cluster fix ADDR --forget-lost-shards`."
-                    .to_owned(),
+            let remedy = match impact {
+                Critical => self.remedy_for_unreachable_master(node),
+                _ => self.remedy_for_unreachable_node(),
             };
             return self.add(impact, "unreachable", error.to_string(), &remedy);
         }
@@ -81,6 +66,47 @@ impl Checker<'_> {
             );
         }
         self.health(node, impact);
+    }
+
+    /// `remove-node` needs every master with slots, and every node that stays.
+    fn remedy_for_unreachable_node(&self) -> String {
+        let survey = self.survey;
+        if survey.owners().any(|master| master.error.is_some()) {
+            return "Restart the node. It can be removed only once every master is reachable.".to_owned();
+        }
+        let ids: Vec<&str> = survey.nodes.iter().filter(|node| node.error.is_some()).map(Node::id).collect();
+        let removal = format!("`russet cluster remove-node ADDR {}`", ids.join(" "));
+        match ids.len() {
+            1 => format!("Restart the node, or run {removal}."),
+            _ => format!("Restart the node. If all unreachable nodes are lost for good, run {removal}."),
+        }
+    }
+
+    fn remedy_for_unreachable_master(&self, master: &Node) -> String {
+        let survey = self.survey;
+        let replicas: Vec<&Node> = survey.replicas_of(master).filter(|replica| replica.error.is_none()).collect();
+        if replicas.is_empty() {
+            return "Restart the master unless it is only busy: it has no reachable replica. If the shard is lost for \
+                    good, run `russet cluster fix ADDR --forget-lost-shards`."
+                .to_owned();
+        }
+        let in_sync = replicas.into_iter().filter(|replica| !survey.is_outside_in_sync_set(replica));
+        let Some(successor) = in_sync.max_by_key(|replica| replica.info.number("slave_repl_offset")) else {
+            return "Restart the master: no in-sync replica is reachable. If it is lost, see docs/durability.md."
+                .to_owned();
+        };
+        if survey.lacks_majority() {
+            return takeover_advice(&successor.address);
+        }
+        format!("Restart the master. If it is lost, run `russet cluster failover {} --force`.", successor.address)
+    }
+
+    /// Warns unless the cluster is known to survive the loss of any one host or zone.
+    pub(super) fn survival(&mut self, domain: Domain) {
+        let survival = Survival::of(self.survey, domain);
+        if survival.verdict != Verdict::Survives {
+            self.add(Warning, loss_code(domain), survival.summary(), &survival.remedy);
+        }
     }
 
     fn membership(&mut self, node: &Node) {
@@ -115,8 +141,11 @@ impl Checker<'_> {
     pub(super) fn shard(&mut self, master: &Node) {
         let address = &master.address;
         let replicas: Vec<&Node> = self.survey.replicas_of(master).collect();
+        let zone = master.zone();
+        let place = if zone.is_empty() { "on another host".to_owned() } else { format!("outside zone {zone:?}") };
         let add_replica =
-            format!("Start a node on another host, and run `russet cluster add-node ADDR NEW --replica-of {address}`.");
+            format!("Start a node {place}, and run `russet cluster add-node ADDR NEW --replica-of {address}`.");
+        let move_replicas = format!("Run `russet cluster spread ADDR --move-replicas`, or add a replica {place}.");
         if master.member.slots.is_empty() {
             if master.error.is_none() && self.survey.owners().count() > 0 {
                 let remedy = "Move slots to it with `russet cluster rebalance ADDR`.";
@@ -129,15 +158,14 @@ impl Checker<'_> {
                 Warning,
                 "single-host",
                 format!("master {address} and all its replicas share one host"),
-                "Run `russet cluster spread ADDR --move-replicas`, or add a replica on another host.",
+                &move_replicas,
             );
-        } else if let zone = master.info.text("availability_zone")
-            && !zone.is_empty()
-            && replicas.iter().all(|replica| replica.info.text("availability_zone") == zone)
-            && self.survey.reachable().any(|node| ![zone, ""].contains(&node.info.text("availability_zone")))
+        } else if !zone.is_empty()
+            && replicas.iter().all(|replica| replica.zone() == zone)
+            && self.survey.reachable().any(|node| ![zone, ""].contains(&node.zone()))
         {
-            let remedy = "Run `russet cluster spread ADDR --move-replicas`, or add a replica in another zone.";
-            self.add(Notice, "single-host", format!("master {address} and all its replicas run in {zone:?}"), remedy);
+            let message = format!("master {address} and all its replicas run in {zone:?}");
+            self.add(Notice, "single-host", message, &move_replicas);
         }
     }
 }

@@ -23,7 +23,7 @@ impl Checker<'_> {
                 };
                 let values: Vec<String> = groups.iter().map(describe).collect();
                 let remedy = match self.is_cluster {
-                    true => format!("Run `russet cluster set-config ADDR {name} VALUE`."),
+                    true => self.set_config_remedy(name, "VALUE"),
                     false => format!("Run `CONFIG SET {name} VALUE` and `CONFIG REWRITE` on each server."),
                 };
                 self.add(Warning, "config-differs", format!("{name} differs: {}", values.join("; ")), &remedy);

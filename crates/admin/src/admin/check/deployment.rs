@@ -7,7 +7,8 @@ use futures_util::future::join_all;
 use super::Severity::{Notice, Warning};
 use super::sentinel::{SentinelConfig, check_group};
 use super::stalls::check_stalls;
-use super::{Checker, Finding, Permissions, check, check_survival, fetch_settings, loss_code};
+use super::write_probe::probe_writes;
+use super::{Checker, Finding, Permissions, check_cluster, fetch_settings, loss_code};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::group::{
@@ -53,8 +54,7 @@ impl Request<'_> {
 impl Report {
     /// The report of `russet cluster check`.
     pub async fn of_cluster(client: &Client, survey: &Survey, survive: &[Domain]) -> Report {
-        let mut findings = check(client, survey).await;
-        findings.extend(survive.iter().filter_map(|domain| check_survival(survey, *domain)));
+        let findings = check_cluster(client, survey, survive).await;
         let hostnames =
             survey.nodes.iter().filter_map(|node| Some((node.address.to_string(), node.member.hostname.clone()?)));
         Report { findings, node_count: survey.nodes.len(), hostnames: hostnames.collect() }
@@ -132,6 +132,7 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     let settings = checker.readable_settings(&results, Notice);
     checker.servers(&settings);
     checker.reconnections(&settings);
+    checker.probed_writes(&probe_writes(client, &survey, &results).await);
     for domain in request.survive {
         let message = format!("without sentinels, nothing replaces the master after the loss of its {}", domain.noun());
         checker.add(Warning, loss_code(*domain), message, "Run replicas and sentinels, as docs/sentinel.md describes.");

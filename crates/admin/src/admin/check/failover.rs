@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::Checker;
 use super::Severity::{Notice, Warning};
+use crate::admin::client::Fields;
 use crate::admin::peer_access;
 use crate::admin::placement::Domain;
 use crate::admin::settings::Settings;
@@ -27,7 +28,7 @@ impl Checker<'_> {
         for settings in all {
             self.promotion(settings);
             self.replication_timeout(settings);
-            self.certificates(settings);
+            self.certificates(&settings.node.address.to_string(), &settings.certificates);
         }
     }
 
@@ -66,12 +67,7 @@ impl Checker<'_> {
         if !unwilling.is_empty() && willing.iter().all(shares_host) {
             let scope = if willing.is_empty() { "" } else { " on another host" };
             let message = format!("no replica of {}{scope} may be promoted automatically", master.address);
-            self.add(
-                Warning,
-                "no-failover",
-                message,
-                "Run `russet cluster set-config ADDR cluster-replica-no-failover no`.",
-            );
+            self.add(Warning, "no-failover", message, &self.set_config_remedy("cluster-replica-no-failover", "no"));
         }
     }
 
@@ -93,7 +89,8 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn certificates(&mut self, Settings { node, certificates, .. }: &Settings<'_>) {
+    /// `certificates` is the TLS section of the owner's INFO.
+    pub(super) fn certificates(&mut self, owner: &str, certificates: &Fields) {
         let kinds = ["server", "client", "ca"]
             .into_iter()
             .filter(|kind| !matches!(certificates.text(&format!("tls_{kind}_cert_serial")), "" | "none"));
@@ -106,7 +103,7 @@ impl Checker<'_> {
                     1..=CERTIFICATE_NOTICE_DAYS => (Notice, "expires within a week"),
                     _ => continue,
                 };
-            let message = format!("the {kind} certificate of {} {state}", node.address);
+            let message = format!("the {kind} certificate of {owner} {state}");
             self.add(severity, "certificate", message, "Renew it as docs/tls.md describes; new connections need it.");
         }
     }
@@ -115,7 +112,6 @@ impl Checker<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::client::Fields;
     use crate::admin::survey::Survey;
     use crate::admin::topology::Member;
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// The stable names of the findings of `russet cluster check`.
-pub const CODES: [&str; 32] = [
+pub const CODES: [&str; 34] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -19,10 +19,12 @@ pub const CODES: [&str; 32] = [
     "peer-access",
     "min-replicas",
     "paused",
+    "write-failed",
     "maxclients",
     "certificate",
     "replica-down",
     "replica-lag",
+    "replica-diverged",
     "replica-uncompressed",
     "sync-replication",
     "single-host",

@@ -38,6 +38,7 @@ impl Checker<'_> {
                 "Check its CPU load, disk and network, and whether it is paused.",
             );
         }
+        self.divergence(node);
         self.lockouts(node);
         self.compression(node);
         self.sync_replication(node, impact);
@@ -46,6 +47,22 @@ impl Checker<'_> {
             let remedy = "Read its log; check the free space and permissions of its directory.";
             self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
         }
+    }
+
+    fn divergence(&mut self, node: &Node) {
+        let failures = node.info.number("unexpected_error_replies");
+        if node.member.is_master() || failures == 0 {
+            return;
+        }
+        let message = format!("replica {} could not apply {failures} of its master's commands", node.address);
+        // Other servers would continue with a partial resync.
+        let restart = if node.product().0 == "Russet" { "restart it" } else { "restart it without its RDB file" };
+        let remedy = format!(
+            "Remove the cause that its log names, and {restart}, which causes a full sync. If it has had one since, \
+             run `russet cli {} CONFIG RESETSTAT`.",
+            node.address
+        );
+        self.add(Warning, "replica-diverged", message, &remedy);
     }
 
     fn compression(&mut self, node: &Node) {

@@ -9,11 +9,14 @@ mod finding;
 mod health;
 mod lockouts;
 mod old_files;
+mod own_user;
+mod required_replicas;
 mod restore;
 mod sentinel;
 mod servers;
 mod stalls;
 mod this_node;
+mod write_probe;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -24,7 +27,6 @@ use super::client::Client;
 use super::placement::Domain;
 use super::settings::{SHARED_DIRECTIVES, SHARED_SECRETS, Settings};
 use super::survey::{Node, Survey};
-use super::survival::{Survival, Verdict};
 use super::{Error, ErrorKind, Result};
 use Severity::{Notice, Warning};
 pub use deployment::{Report, Request};
@@ -33,6 +35,7 @@ pub use restore::RESTORE_MARKER;
 pub(crate) use restore::is_restore_incomplete;
 pub use sentinel::SentinelConfig;
 pub(crate) use this_node::{check_sentinel, check_server};
+use write_probe::probe_writes;
 
 /// A replica that is this far behind its master does not count as in sync.
 pub const LAG_BYTES_MAX: u64 = 16 << 20;
@@ -48,13 +51,33 @@ impl Permissions {
     const ALL: Permissions = Permissions { may_read_settings: true, may_read_restore_marker: true };
 }
 
-/// Reads each node's configuration and users, and returns all findings, the most severe first.
-pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
-    check_permitted(client, survey, Permissions::ALL).await
+/// Returns all findings of a cluster, which must survive the loss of each domain in `survive`.
+async fn check_cluster(client: &Client, survey: &Survey, survive: &[Domain]) -> Vec<Finding> {
+    let results = fetch_settings(client, survey, Permissions::ALL).await;
+    let mut checker = inspect_cluster(client, survey, &results, Permissions::ALL).await;
+    checker.probed_writes(&probe_writes(client, survey, &results).await);
+    let settings = Vec::from_iter(results.iter().flatten());
+    for &domain in survive {
+        checker.survival(domain);
+        checker.required_replicas(&settings, domain, &|node| domain.of(&node.server()).to_owned());
+    }
+    checker.findings
 }
 
+/// The findings of a cluster that need no write, the most severe first.
 pub(crate) async fn check_permitted(client: &Client, survey: &Survey, permissions: Permissions) -> Vec<Finding> {
     let results = fetch_settings(client, survey, permissions).await;
+    let mut findings = inspect_cluster(client, survey, &results, permissions).await.findings;
+    findings.sort_by_key(|finding| finding.severity);
+    findings
+}
+
+async fn inspect_cluster<'a>(
+    client: &Client,
+    survey: &'a Survey,
+    results: &[Result<Settings<'_>>],
+    permissions: Permissions,
+) -> Checker<'a> {
     let mut checker = Checker::of_cluster(survey);
     checker.cluster();
     if let Some(message) = pinning_conflict(survey.reachable()) {
@@ -72,21 +95,9 @@ pub(crate) async fn check_permitted(client: &Client, survey: &Survey, permission
     for master in survey.masters() {
         checker.shard(master);
     }
-    let settings = checker.readable_settings(&results, Notice);
+    let settings = checker.readable_settings(results, Notice);
     checker.settings(&settings);
-    checker.findings.sort_by_key(|finding| finding.severity);
-    checker.findings
-}
-
-/// A warning, unless the cluster is known to survive the loss of any one host or zone.
-pub fn check_survival(survey: &Survey, domain: Domain) -> Option<Finding> {
-    let survival = Survival::of(survey, domain);
-    if survival.verdict == Verdict::Survives {
-        return None;
-    }
-    let mut checker = Checker::of_cluster(survey);
-    checker.add(Warning, loss_code(domain), survival.summary(), &survival.remedy);
-    checker.findings.pop()
+    checker
 }
 
 /// The problems that `check` would newly report if the nodes' settings changed from `before` to `after`.
@@ -190,6 +201,18 @@ impl Checker<'_> {
         self.findings.push(Finding { severity, code, message, remedy: remedy.replace("ADDR", &seed) });
     }
 
+    /// The remedy that gives a directive one value in the whole cluster.
+    fn set_config_remedy(&self, name: &str, value: &str) -> String {
+        let lacks_file = self.survey.reachable().any(|node| node.info.text("config_file").is_empty());
+        if lacks_file {
+            return format!(
+                "Run `russet cluster set-config ADDR {name} {value} --no-persist`, and change the nodes' startup \
+                 options too."
+            );
+        }
+        format!("Run `russet cluster set-config ADDR {name} {value}`.")
+    }
+
     /// Returns the settings that could be read, and reports a failure with the given severity.
     fn readable_settings<'r, 's>(
         &mut self,
@@ -233,5 +256,6 @@ fn list(nodes: &[&Node]) -> String {
 
 /// Checks at compile time that the futures are `Send`, as HTTP handlers and `tokio::spawn` require.
 const _: fn(&Client, &super::address::Address) = |client, seed| {
-    let _: &dyn Send = &async { Some(check(client, &Survey::take(client, seed).await.ok()?).await) };
+    let _: &dyn Send =
+        &async { Some(check_permitted(client, &Survey::take(client, seed).await.ok()?, Permissions::ALL).await) };
 };

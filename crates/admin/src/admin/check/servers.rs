@@ -17,7 +17,8 @@ impl Checker<'_> {
         self.writes(all);
         for settings in all {
             self.replication_timeout(settings);
-            self.certificates(settings);
+            self.certificates(&settings.node.address.to_string(), &settings.certificates);
+            self.databases(settings, all);
         }
     }
 
@@ -36,6 +37,21 @@ impl Checker<'_> {
             let remedy = "Existing links work only until they reconnect. Correct this with CONFIG SET or ACL SETUSER, \
                           and save the change.";
             self.add(Warning, "peer-access", message, remedy);
+        }
+    }
+
+    /// A replica applies the writes for a database that it lacks to another database, or fails to load them.
+    fn databases(&mut self, replica: &Settings<'_>, all: &[&Settings<'_>]) {
+        let Some(master) = self.survey.master_of(replica.node) else { return };
+        let Some(master) = all.iter().find(|settings| settings.node.id() == master.id()) else { return };
+        let count_of = |settings: &Settings<'_>| settings.config.text("databases").parse::<u64>().ok();
+        if let Some(own) = count_of(replica)
+            && let Some(needed) = count_of(master)
+            && own < needed
+        {
+            let message = format!("replica {} has {own} databases, but its master has {needed}", replica.node.address);
+            let remedy = format!("Restart the replica with `databases {needed}`.");
+            self.add(Warning, "config-differs", message, &remedy);
         }
     }
 

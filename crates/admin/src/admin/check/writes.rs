@@ -3,7 +3,7 @@
 
 use super::Checker;
 use super::Severity::{Critical, Warning};
-use crate::admin::settings::Settings;
+use crate::admin::settings::{ReplicaKind, RequiredReplicas, Settings};
 use crate::admin::survey::Node;
 
 impl Checker<'_> {
@@ -66,7 +66,7 @@ impl Checker<'_> {
 
     fn min_replicas(&mut self, settings: &Settings<'_>) {
         let survey = self.survey;
-        let Settings { node, config, .. } = settings;
+        let node = settings.node;
         let master = survey.master_of(node).unwrap_or(node);
         if master.member.slots.is_empty() || node.member.has_flag("nofailover") && !node.member.is_master() {
             return;
@@ -76,10 +76,8 @@ impl Checker<'_> {
         let good = node.info.text("min_slaves_good_slaves").parse().unwrap_or(online);
         let in_sync =
             node.sync_state().map_or(online, |_| node.info.text("sync_replication_set").matches(',').count() as u64);
-        for (directive, applies, present) in [
-            ("min-replicas-to-write", config.number("min-replicas-max-lag") > 0, good),
-            ("min-sync-replicas", settings.is_enabled("sync-replication"), in_sync),
-        ] {
+        for RequiredReplicas { directive, kind, count: required } in settings.required_replicas() {
+            let present = if kind == ReplicaKind::Connected { good } else { in_sync };
             let (severity, refuses, available) = match node.member.is_master() {
                 true => (Critical, "refuses writes", present),
                 false => (
@@ -88,8 +86,7 @@ impl Checker<'_> {
                     survey.replicas_of(master).count().saturating_sub(1) as u64,
                 ),
             };
-            let required = config.number(directive);
-            if applies && available < required {
+            if available < required {
                 let message =
                     format!("{} {refuses}: {directive} is {required}, with {available} available", node.address);
                 let scope = if self.is_cluster { " to the shard" } else { "" };

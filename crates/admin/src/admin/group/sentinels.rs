@@ -1,6 +1,8 @@
 //! Queries the sentinels of one master name, each in one round trip.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -13,6 +15,7 @@ use crate::admin::{Error, Result};
 /// A sentinel promotes no replica whose last valid reply to PING, or to INFO, is older than this.
 const PING_AGE_MS_MAX: u64 = 5_000;
 const INFO_AGE_MS_MAX: u64 = 30_000;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(in crate::admin) struct Sentinels {
@@ -27,7 +30,11 @@ pub(in crate::admin) struct Sentinel {
     pub(in crate::admin) address: Address,
     pub(in crate::admin) id: String,
     pub(in crate::admin) info: Fields,
+    /// The TLS section of INFO, which only Russet's sentinels have.
+    pub(in crate::admin) certificates: Fields,
     pub(in crate::admin) master: Instance,
+    /// The IP addresses of the host by which this sentinel knows the master. Empty unless `discover` has resolved it.
+    pub(in crate::admin) master_ips: Vec<IpAddr>,
     /// Without the replicas that have `replica-announced no`.
     pub(in crate::admin) replicas: Vec<Instance>,
     pub(in crate::admin) peers: Vec<Instance>,
@@ -73,6 +80,20 @@ impl Sentinels {
             }
         }
         self.reachable.sort_by(|one, other| one.address.cmp(&other.address));
+        self.resolve_masters().await;
+    }
+
+    /// Resolves the master's host, but only if the sentinels spell it differently.
+    async fn resolve_masters(&mut self) {
+        let hosts: BTreeSet<&str> = self.reachable.iter().map(|sentinel| sentinel.master.host()).collect();
+        if hosts.len() == 1 {
+            return;
+        }
+        let lookups: Vec<_> = self.reachable.iter().map(|sentinel| resolve(sentinel.master.host())).collect();
+        let results = join_all(lookups).await;
+        for (sentinel, ips) in self.reachable.iter_mut().zip(results) {
+            sentinel.master_ips = ips;
+        }
     }
 
     pub(in crate::admin) fn count(&self) -> usize {
@@ -94,13 +115,14 @@ impl Sentinel {
     pub(in crate::admin) async fn query(client: &Client, address: &Address, name: &str) -> Result<Sentinel> {
         let commands: [&[&str]; _] = [
             &["INFO"],
+            &["INFO", "tls"],
             &["SENTINEL", "MYID"],
             &["SENTINEL", "MASTER", name],
             &["SENTINEL", "REPLICAS", name],
             &["SENTINEL", "SENTINELS", name],
             &["SENTINEL", "CKQUORUM", name],
         ];
-        let [info, id, master, replicas, peers, quorum] = client.pipeline(address, commands).await?;
+        let [info, certificates, id, master, replicas, peers, quorum] = client.pipeline(address, commands).await?;
         let instance = |reply: &Frame| {
             let fields = Fields::parse(reply);
             Instance { address: reported_address(address, fields.text("ip"), fields.text("port")), fields }
@@ -109,7 +131,9 @@ impl Sentinel {
             address: address.clone(),
             info: Fields::parse(&info?),
             id: id?.text(),
+            certificates: Fields::parse(&certificates?),
             master: instance(&master?),
+            master_ips: Vec::new(),
             replicas: replicas?.elements().iter().map(instance).collect(),
             peers: peers?.elements().iter().map(instance).collect(),
             quorum_error: quorum.err(),
@@ -121,6 +145,18 @@ impl Sentinel {
         let known = self.peers.len() + 1;
         let majority = known / 2 + 1;
         majority.max(self.master.fields.number("quorum") as usize)
+    }
+
+    /// Do both sentinels know the master at the same address? A request for a vote names the master only by its address.
+    pub(in crate::admin) fn shares_master_address(&self, other: &Sentinel) -> bool {
+        if self.master.fields.text("port") != other.master.fields.text("port") {
+            return false;
+        }
+        // The master's run ID must do if a hostname cannot be resolved from here.
+        if self.master_ips.is_empty() || other.master_ips.is_empty() {
+            return self.master.is_same(&other.master);
+        }
+        self.master_ips.iter().any(|ip| other.master_ips.contains(ip))
     }
 
     pub(in crate::admin) fn is_tilted(&self) -> bool {
@@ -136,6 +172,15 @@ impl Instance {
     /// A server's run ID, or a sentinel's ID. Empty until a server has answered INFO.
     pub(in crate::admin) fn id(&self) -> &str {
         self.fields.text("runid")
+    }
+
+    /// The IP address or hostname as the sentinel announces it. Unlike `address`, it may mean the sentinel's own machine.
+    pub(in crate::admin) fn host(&self) -> &str {
+        self.fields.text("ip")
+    }
+
+    pub(in crate::admin) fn announced_address(&self) -> String {
+        format!("{}:{}", self.host(), self.fields.text("port"))
     }
 
     pub(in crate::admin) fn has_flag(&self, flag: &str) -> bool {
@@ -158,5 +203,13 @@ impl Instance {
     /// Do two records describe the same process? Sentinels may know it by different addresses.
     pub(in crate::admin) fn is_same(&self, other: &Instance) -> bool {
         self.address == other.address || (!self.id().is_empty() && self.id() == other.id())
+    }
+}
+
+/// The IP addresses of a host. Empty if the lookup fails.
+async fn resolve(host: &str) -> Vec<IpAddr> {
+    match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await {
+        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }

@@ -58,7 +58,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         moves = slot_migration::plan(session, &weights, Scope::All { threshold: 0.0 }, &arguments.migration).await?;
     }
     concurrently(moves.iter().map(|planned| planned.require_access(session))).await?;
-    let mut plan: Vec<String> = masters.iter().map(|node| format!("add {} as a master", node.address)).collect();
+    let mut plan: Vec<String> =
+        masters.iter().map(|node| format!("add {} as a master", node.address_and_zone())).collect();
     plan.extend(replicas.iter().map(|(replica, master)| join::describe_replica(replica, master)));
     plan.extend(moves.iter().map(ToString::to_string));
     if plan.is_empty() {

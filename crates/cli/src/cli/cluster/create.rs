@@ -107,7 +107,7 @@ impl<'a> Plan<'a> {
         let masters = self
             .masters
             .iter()
-            .map(|(node, first, last)| format!("make {} the master of slots {first}-{last}", node.address));
+            .map(|(node, first, last)| format!("make {} the master of slots {first}-{last}", node.address_and_zone()));
         let replicas = self.replicas.iter().map(|(replica, master)| join::describe_replica(replica, master));
         let lacks_failover = self.masters.len() < 3 || self.masters.len() == self.nodes.len();
         let warning =

@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::join;
 use crate::admin::survey::{Node, Survey};
+use crate::admin::survival::takeover_advice;
 use crate::admin::topology::View;
 use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::endpoint::Endpoint;
@@ -63,9 +64,12 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
             replica.address
         );
     }
-    let mut plan = vec![format!("promote {}, and make {} its replica", replica.address, master.address)];
+    let mut plan = vec![describe(replica, master)];
     let mut command = vec!["CLUSTER", "FAILOVER"];
     if master.error.is_some() || !replica.is_link_up() {
+        if master.error.is_some() && survey.lacks_majority() && !replica.is_cluster_up() {
+            bail!("{} cannot replace {}\n{}", replica.address, master.address, takeover_advice(&replica.address));
+        }
         if !arguments.force {
             bail!(
                 "{} is not in sync with a reachable master; --force promotes it anyway, and may lose writes",
@@ -86,6 +90,11 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     promote(session, replica, master, &command).await?;
     Ok(Outcome::message(format!("{} is now the master.", replica.address)).with("master", replica.address.to_string()))
+}
+
+/// A failover as a step of a plan.
+pub(super) fn describe(replica: &Node, master: &Node) -> String {
+    format!("promote {}, and make {} its replica", replica.address_and_zone(), master.address_and_zone())
 }
 
 /// The former master to which `node` is going to return its role.

@@ -76,7 +76,7 @@ pub(in crate::cli) fn spread(nodes: &[Node], shard_count: usize) -> Vec<usize> {
 
 pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
     let remark = if replica.member.address.host == master.member.address.host { " (on the same host)" } else { "" };
-    format!("make {} a replica of {}{remark}", replica.address, master.address)
+    format!("make {} a replica of {}{remark}", replica.address_and_zone(), master.address_and_zone())
 }
 
 /// Returns warnings about the settings in which `node` differs from `reference`. They matter because `node` may take

@@ -28,6 +28,9 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
     if versions.len() > 1 {
         add_column("VERSION", |node| node.version.as_deref());
     }
+    if nodes().any(|node| node.zone.is_some()) {
+        add_column("ZONE", |node| node.zone.as_deref());
+    }
     if nodes().any(|node| node.hostname.is_some()) {
         add_column("HOSTNAME", |node| node.hostname.as_deref());
     }

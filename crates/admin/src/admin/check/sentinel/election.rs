@@ -59,10 +59,8 @@ impl Checker<'_> {
         if let Some(first) = all.first()
             && let Some(other) = all.iter().find(|other| !other.master.is_same(&first.master))
         {
-            let claims = [first, other].map(|sentinel| {
-                let master = &sentinel.master.fields;
-                format!("{} names {}:{}", sentinel.address, master.text("ip"), master.text("port"))
-            });
+            let claims = [first, other]
+                .map(|sentinel| format!("{} names {}", sentinel.address, sentinel.master.announced_address()));
             let message = format!("the sentinels disagree about the master: {}", claims.join(", but "));
             let remedy = "If this persists, correct the mistaken sentinel with SENTINEL REMOVE and SENTINEL MONITOR.";
             self.add(Warning, "disagreement", message, remedy);
@@ -157,7 +155,7 @@ fn would_vote(peer: &Instance, leader: &Sentinel, sentinels: &Sentinels) -> bool
         return false;
     }
     if let Some(queried) = sentinels.reachable.iter().find(|sentinel| sentinel.id == peer.id()) {
-        return !queried.is_tilted() && queried.master.is_same(&leader.master);
+        return !queried.is_tilted() && queried.master.is_same(&leader.master) && queried.shares_master_address(leader);
     }
     let Some(address) = &peer.address else { return false };
     match sentinels.failed.get(address) {

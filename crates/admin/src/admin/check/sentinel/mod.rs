@@ -1,7 +1,8 @@
-//! Checks that the next failover of a Sentinel group will work. Any sentinel may be elected to lead it, so each one
+//! Looks for obstacles to the next failover of a Sentinel group. Any sentinel may be elected to lead it, so each one
 //! must be able to. Whatever the user may not read is a warning here. Deliberately absent: the checks of each server
 //! (`servers`). Called by `deployment`.
 
+mod addresses;
 mod candidates;
 mod election;
 mod peer_logins;
@@ -12,7 +13,8 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
 
-use super::Severity::Warning;
+use super::Severity::{Notice, Warning};
+use super::write_probe::probe_writes;
 use super::{Checker, Finding};
 use crate::admin::group::{Clients, Group, Sentinel};
 use crate::admin::placement::Domain;
@@ -53,6 +55,7 @@ pub(super) async fn check_group(
     checker.timeouts(sentinels);
     checker.election(sentinels);
     checker.agreement(sentinels);
+    checker.addresses(&sentinels.reachable);
     checker.successors(group);
     checker.renamed_commands(&accesses, config);
     let settings = checker.readable_settings(&results, Warning);
@@ -60,7 +63,9 @@ pub(super) async fn check_group(
     checker.server_logins(&accesses, &settings, config);
     checker.peer_logins(&logins);
     checker.possible_masters(&settings);
-    checker.placement(group, survive);
+    checker.sentinel_certificates(&sentinels.reachable, &settings);
+    checker.placement(group, &settings, survive);
+    checker.probed_writes(&probe_writes(clients.servers, servers, &results).await);
     checker.findings
 }
 
@@ -76,6 +81,18 @@ impl Checker<'_> {
         }
         self.directives(&masters);
         self.users(&masters);
+    }
+
+    fn sentinel_certificates(&mut self, sentinels: &[Sentinel], servers: &[&Settings<'_>]) {
+        for sentinel in sentinels {
+            self.certificates(&format!("sentinel {}", sentinel.address), &sentinel.certificates);
+        }
+        let uses_tls = servers.iter().any(|server| server.is_enabled("tls-replication"));
+        if uses_tls && let Some(silent) = named(sentinels.iter().filter(|sentinel| sentinel.certificates.0.is_empty()))
+        {
+            let message = format!("the certificates of {silent} were not checked, because INFO does not report them");
+            self.add(Notice, "not-checked", message, "Monitor the expiry of their certificate files.");
+        }
     }
 }
 

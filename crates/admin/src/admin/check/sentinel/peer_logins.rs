@@ -1,6 +1,7 @@
 //! Checks that each sentinel could log in to the others again, and ask for their votes. An established link proves
 //! nothing, because it survives a password change.
 
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use crate::acl::{Catalog, User};
@@ -22,18 +23,23 @@ pub(super) struct PeerLogin<'a> {
     sentinel_user: String,
     sentinel_pass: Vec<u8>,
     users: Fields,
+    /// The master's host, as this sentinel names it in a request for a vote.
+    master_host: &'a str,
+    resolves_hostnames: bool,
 }
 
 impl<'a> PeerLogin<'a> {
     pub(super) async fn fetch(client: &Client, sentinel: &'a Sentinel) -> Result<PeerLogin<'a>> {
         let address = &sentinel.address;
-        let [config, users] =
-            client.pipeline(address, [&["SENTINEL", "CONFIG", "GET", "sentinel-*"], &["ACL", "LIST"]]).await?;
+        let [config, users] = client.pipeline(address, [&["SENTINEL", "CONFIG", "GET", "*"], &["ACL", "LIST"]]).await?;
         let config = config?;
         let password = config.elements().as_chunks().0.iter().find(|[name, _]| name.bytes() == b"sentinel-pass");
+        let fields = Fields::parse(&config);
         Ok(PeerLogin {
             address,
-            sentinel_user: Fields::parse(&config).text("sentinel-user").to_owned(),
+            master_host: sentinel.master.host(),
+            resolves_hostnames: fields.text("resolve-hostnames") != "no",
+            sentinel_user: fields.text("sentinel-user").to_owned(),
             sentinel_pass: password.map(|[_, value]| value.bytes().to_vec()).unwrap_or_default(),
             users: parse_users(&users?),
         })
@@ -86,6 +92,20 @@ impl Checker<'_> {
                               SENTINEL CONFIG SET.";
                 self.add(Warning, "peer-access", message, remedy);
             }
+        }
+        self.hostnames(results);
+    }
+
+    fn hostnames(&mut self, results: &[Result<PeerLogin<'_>>]) {
+        let peers = || results.iter().flatten();
+        let Some(from) = peers().find(|peer| peer.master_host.parse::<IpAddr>().is_err()) else { return };
+        for to in peers().filter(|to| !to.resolves_hostnames && to.master_host != from.master_host) {
+            let message = format!(
+                "sentinel {} names the master by a hostname, which {} does not resolve, so it gets no vote there",
+                from.address, to.address
+            );
+            let remedy = format!("Run `russet cli {} SENTINEL CONFIG SET resolve-hostnames yes`.", to.address);
+            self.add(Warning, "disagreement", message, &remedy);
         }
     }
 }

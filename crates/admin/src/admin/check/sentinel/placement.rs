@@ -9,10 +9,11 @@ use crate::admin::check::{Checker, loss_code};
 use crate::admin::client::Fields;
 use crate::admin::group::{Group, Sentinel, is_local};
 use crate::admin::placement::Domain;
+use crate::admin::settings::Settings;
 use crate::admin::survey::Node;
 
 impl Checker<'_> {
-    pub(super) fn placement(&mut self, group: &Group, survive: &[Domain]) {
+    pub(super) fn placement(&mut self, group: &Group, all: &[&Settings<'_>], survive: &[Domain]) {
         let Some(master) = group.master() else { return };
         let hosts = locations(group, Domain::Host);
         let zones = locations(group, Domain::Zone);
@@ -32,6 +33,11 @@ impl Checker<'_> {
                     self.add(Warning, "zone-loss", message, "Set availability-zone on every server and sentinel.");
                 }
                 continue;
+            }
+            if is_required {
+                self.required_replicas(all, domain, &|node| {
+                    location(group, domain, &node.address, &node.info).to_owned()
+                });
             }
             let Some(message) = self.outage(group, master, domain) else { continue };
             let remedy =

@@ -9,7 +9,7 @@ mod moves;
 use clap::Args;
 use futures_util::future::join_all;
 
-use super::failover::promote;
+use super::failover::{self, promote};
 use super::{Seed, join, placement};
 use crate::admin::placement::Repair;
 use crate::admin::survey::Node;
@@ -70,7 +70,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     plan.extend(move_plan::describe(session, &inventory, &layout, &moves).await);
     let comparisons = failovers.iter().map(|(replica, master)| join::warn_of_differences(session, master, replica));
     for ((replica, master), warnings) in failovers.iter().zip(join_all(comparisons).await) {
-        plan.push(format!("promote {}, and make {} its replica", replica.address, master.address));
+        plan.push(failover::describe(replica, master));
         plan.extend(warnings);
     }
     plan.extend(warnings);

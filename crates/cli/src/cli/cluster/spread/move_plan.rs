@@ -3,6 +3,7 @@
 use super::inventory::Inventory;
 use crate::admin::peer_access::{self, Purpose};
 use crate::admin::placement::{Domain, Layout, Move, Repair, Shard};
+use crate::admin::settings::{ReplicaKind, RequiredReplicas};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 use crate::cli::cluster::join;
@@ -51,9 +52,13 @@ pub(super) async fn describe<'a>(
     });
     for (step, warnings) in moves.iter().zip(join_all(comparisons).await) {
         let replica = inventory.node(&step.replica);
-        let source = &inventory.node(&layout.shards[step.from].master).address;
+        let source = inventory.node(&layout.shards[step.from].master).address_and_zone();
         let target = inventory.node(&layout.shards[step.to].master);
-        lines.push(format!("move replica {} from {source} to {}, with a full sync", replica.address, target.address));
+        lines.push(format!(
+            "move replica {} from {source} to {}, with a full sync",
+            replica.address_and_zone(),
+            target.address_and_zone()
+        ));
         lines.extend(warnings);
         current.apply(step);
         if current.shards[step.from].candidates().count() == 0 {
@@ -93,15 +98,11 @@ pub(super) fn check<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>, moves: &
 /// Fails if the master of `shard` would refuse writes. `step` describes the change that leads to this shard.
 fn require_enough_replicas(inventory: &Inventory<'_>, shard: &Shard<'_>, step: &str) -> Result<()> {
     let settings = inventory.settings(&shard.master)?;
-    let config = &settings.config;
     // All replicas are connected, but only Russet joins an in-sync set.
     let in_sync = shard.replicas.iter().filter(|replica| inventory.node(replica).product().0 == "Russet").count();
-    for (directive, applies, remaining) in [
-        ("min-replicas-to-write", config.number("min-replicas-max-lag") > 0, shard.replicas.len()),
-        ("min-sync-replicas", settings.is_enabled("sync-replication"), in_sync),
-    ] {
-        let required = config.number(directive);
-        if applies && (remaining as u64) < required {
+    for RequiredReplicas { directive, kind, count: required } in settings.required_replicas() {
+        let remaining = if kind == ReplicaKind::Connected { shard.replicas.len() } else { in_sync };
+        if (remaining as u64) < required {
             bail!(
                 "{step} would stop the writes of {}: it would have {}, and {directive} is {required}\n\
                  Add a replica to that shard first, or lower {directive} during the repair.",

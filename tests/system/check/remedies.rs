@@ -1,0 +1,149 @@
+//! Each test breaks a cluster, and runs the commands that the check prints until the cluster is healthy again.
+
+use redis::Commands;
+use rustix::process::Signal;
+
+use super::{await_finding, await_ok, command_in, follow_remedy, remedy};
+use crate::cluster_tool::harness::{Lab, RUSSET, wait_until};
+
+const NO_MIGRATION: &str = "--cluster-allow-replica-migration no";
+
+/// Waits for a finding such as `warning no-replica`, and follows its remedy.
+#[track_caller]
+fn cure(lab: &Lab, arguments: &str, kind: &str, text: &str) {
+    let (_, code) = kind.split_once(' ').expect("a severity and a code");
+    follow_remedy(lab, &await_finding(lab, arguments, kind, text), code);
+}
+
+fn id(lab: &Lab, node: u16) -> String {
+    lab.call(node, "CLUSTER MYID")
+}
+
+/// A cluster in which each word of `layout` is a shard, and each letter the zone of a node. Masters come first.
+fn cluster_in_zones(layout: &str, options: &str) -> Lab {
+    let mut lab = Lab::new();
+    let mut replicas = Vec::new();
+    for (master, zones) in (0..).zip(layout.split(' ')) {
+        lab.start(master, RUSSET, &format!("--availability-zone {} {options}", &zones[..1]));
+        replicas.extend(zones.chars().skip(1).map(|zone| (master, zone)));
+    }
+    lab.ok("cluster create @0 @1 @2 --yes --wait 60");
+    for (node, (master, zone)) in (3..).zip(replicas) {
+        lab.start(node, RUSSET, &format!("--availability-zone {zone} {options}"));
+        lab.ok(&format!("cluster add-node @0 @{node} --replica-of @{master} --yes --wait 60"));
+    }
+    lab
+}
+
+#[test]
+fn without_a_majority_of_masters_the_remedy_is_a_takeover() {
+    let mut lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000");
+    lab.fill(30, "value");
+    await_ok(&lab, "@0", 6);
+    for master in [1, 2] {
+        lab.signal(master, Signal::STOP);
+    }
+    for master in [1, 2] {
+        lab.stop(master, Signal::KILL);
+    }
+    wait_until(|| lab.call::<String>(4, "CLUSTER INFO").contains("cluster_state:fail"));
+    lab.fails("cluster failover @4 --force --yes", "CLUSTER FAILOVER TAKEOVER");
+    let report = await_finding(&lab, "@0", "critical unreachable", ":@1");
+    assert!(!report.to_string().contains("--force"), "{report}");
+    assert!(remedy(&report, "unreachable").contains("behind a partition"));
+    follow_remedy(&lab, &report, "unreachable");
+
+    // Two of the three masters now elect the remaining replica.
+    wait_until(|| [0, 4, 5].iter().all(|node| lab.call::<String>(*node, "CLUSTER INFO").contains("cluster_state:ok")));
+    assert_eq!(lab.key_count(), 30);
+    await_ok(&lab, "@0 --ignore unreachable,no-replica", 6);
+    cure(&lab, "@0", "warning unreachable", ":@1");
+    await_ok(&lab, "@0 --ignore no-replica", 4);
+    lab.fill(30, "other");
+}
+
+#[test]
+fn the_remedies_for_lost_nodes_restore_the_cluster() {
+    let mut lab = Lab::cluster(3, 1, "--cluster-replica-no-failover yes --cluster-node-timeout 2000");
+    lab.stop(2, Signal::KILL);
+    cure(&lab, "@0", "critical unreachable", ":@2");
+    cure(&lab, "@0", "warning unreachable", ":@2");
+    lab.start(11, RUSSET, "--cluster-replica-no-failover yes --cluster-node-timeout 2000");
+    cure(&lab, "@0", "warning no-replica", ":@5");
+    await_ok(&lab, "@0 --ignore no-failover", 6);
+
+    lab.stop(11, Signal::KILL);
+    lab.stop(5, Signal::KILL);
+    cure(&lab, "@0", "critical unreachable", ":@5");
+    std::fs::remove_dir_all(lab.dir.join("11")).expect("the lost node's directory");
+    lab.start(11, RUSSET, "--cluster-node-timeout 2000");
+    cure(&lab, "@0", "warning few-masters", "three masters");
+    await_ok(&lab, "@0 --ignore no-failover,no-replica", 5);
+    lab.fill(30, "value");
+}
+
+#[test]
+fn the_remedies_for_slots_and_settings_remove_their_findings() {
+    let mut lab = Lab::cluster(3, 1, NO_MIGRATION);
+    lab.call::<()>(0, &format!("CLUSTER SETSLOT 7 MIGRATING {}", id(&lab, 1)));
+    cure(&lab, "@0", "warning open-slots", "key-by-key");
+    await_ok(&lab, "@0", 6);
+
+    lab.ok("cluster call @0 --yes CLUSTER DELSLOTS 9");
+    cure(&lab, "@0", "critical uncovered-slots", "slots 9");
+    await_ok(&lab, "@0", 6);
+
+    lab.call::<()>(3, "CONFIG SET cluster-replica-no-failover yes");
+    cure(&lab, "@0", "warning no-failover", ":@0");
+    await_ok(&lab, "@0", 6);
+
+    lab.call::<()>(4, "CONFIG SET maxmemory 1gb");
+    let report = await_finding(&lab, "@0", "warning config-differs", "maxmemory");
+    lab.ok(&command_in(remedy(&report, "config-differs")).replace("VALUE", "2gb"));
+    await_ok(&lab, "@0", 6);
+
+    lab.call::<()>(1, "DEBUG SLEEP 0.2");
+    cure(&lab, "@0", "notice stall", "DEBUG");
+
+    lab.start(11, RUSSET, &format!("{NO_MIGRATION} --maxmemory 2gb"));
+    lab.ok("cluster add-node @0 @11 --no-rebalance --yes --wait 60");
+    cure(&lab, "@0", "notice empty-master", ":@11");
+    assert!(!lab.ok("check @0 --ignore no-replica --wait 55").contains("empty-master"));
+}
+
+#[test]
+fn the_remedies_for_a_layout_make_it_survive() {
+    let lab = cluster_in_zones("aa bb cc", NO_MIGRATION);
+    assert!(lab.ok("cluster status @0").contains("ZONE"));
+    let plan = lab.ok("cluster spread @0 --move-replicas --dry-run");
+    assert!(plan.contains("(zone \"a\")"), "{plan}");
+    let report = await_finding(&lab, "@0", "notice single-host", ":@0 and all its replicas");
+    assert!(report.to_string().contains("add a replica outside zone \\\"a\\\""), "{report}");
+    cure(&lab, "@0 --survive zone", "warning zone-loss", "no replica that can replace");
+    await_ok(&lab, "@0 --survive zone", 6);
+
+    lab.ok("cluster failover @0 --yes");
+    cure(&lab, "@0 --survive zone", "warning zone-loss", "stops the cluster");
+    await_ok(&lab, "@0 --survive zone", 6);
+}
+
+#[test]
+fn a_layout_survives_only_if_each_shard_keeps_its_required_replicas() {
+    let options = format!("{NO_MIGRATION} --cluster-node-timeout 2000");
+    let mut lab = cluster_in_zones("aab bca cab", &options);
+    await_ok(&lab, "@0 --survive zone", 9);
+    let shortage = "losing zone \"a\" stops the writes of the shard of 127.0.0.1:@0";
+    lab.ok("cluster call @0 --yes CONFIG SET sync-replication yes min-sync-replicas 1");
+    await_finding(&lab, "@0 --survive zone", "warning zone-loss", &format!("{shortage}: min-sync-replicas is 1"));
+    lab.ok("cluster call @0 --yes CONFIG SET sync-replication no min-sync-replicas 0 min-replicas-to-write 1");
+    await_ok(&lab, "@0", 9);
+
+    lab.start(11, RUSSET, &format!("{options} --availability-zone c --min-sync-replicas 0 --min-replicas-to-write 1"));
+    cure(&lab, "@0 --survive zone", "warning zone-loss", &format!("{shortage}: min-replicas-to-write is 1"));
+    await_ok(&lab, "@0 --survive zone", 10);
+    for node in [0, 3, 6, 7] {
+        lab.stop(node, Signal::KILL);
+    }
+    // The slot of this key belongs to the first shard.
+    wait_until(|| [4, 11].iter().any(|node| lab.connect(*node).set::<_, _, ()>("{b}", "value").is_ok()));
+}
