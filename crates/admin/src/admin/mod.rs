@@ -3,6 +3,7 @@
 //! a connection is opened, which the caller supplies as a [`client::Connector`]. Called by `cli` and `http`.
 
 pub mod address;
+pub mod capacity;
 pub mod check;
 pub mod client;
 pub mod connection;

@@ -4,6 +4,7 @@ use indicatif::HumanBytes;
 
 use super::layout::version;
 use super::{Arguments, Findings};
+use crate::admin::capacity::Capacity;
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
 
@@ -26,19 +27,15 @@ pub(super) fn needed(source: &Node, target: &Node) -> u64 {
     overhead.iter().fold(used(info).saturating_add(saved), |bytes, field| bytes.saturating_sub(info.number(field)))
 }
 
-/// The amount of data that fits within the process's memory limit. Near that limit, Russet evicts regardless of
-/// `maxmemory`.
+/// The amount of data that can fit within the process's memory limit. A migration leaves its source intact, so it is
+/// refused only beyond the tolerance of this estimate.
 pub(super) fn process_capacity(info: &Fields) -> u64 {
-    const OVERHEAD_BYTES: u64 = 4 << 20;
-    match info.number("process_memory_limit") {
-        0 => u64::MAX,
-        limit => (limit / 10 * 9).saturating_sub(OVERHEAD_BYTES),
-    }
+    Capacity::of(info).at_best().process_bytes
 }
 
 /// The memory usage, as `used` computes it, above which the server evicts keys or refuses writes.
 pub(super) fn limit(info: &Fields) -> u64 {
-    Some(info.number("maxmemory")).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX).min(process_capacity(info))
+    Capacity::of(info).at_best().bytes()
 }
 
 /// Can the server evict keys? True if it does not report that.

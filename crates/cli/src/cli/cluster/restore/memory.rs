@@ -4,6 +4,7 @@ use indicatif::HumanBytes;
 
 use super::demand::Demand;
 use super::target::INPUT_LIMITS;
+use crate::admin::capacity::Capacity;
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
@@ -16,9 +17,6 @@ const RETAINED_BYTES: u64 = 256 << 10;
 /// The state of a cluster, which `used_memory_startup` omits.
 const CLUSTER_BYTES: u64 = 192 << 10;
 const BYTES_PER_NODE: u64 = 4 << 10;
-/// Resident memory that is not data: stacks and buffers, and `1 / RESIDENT_DIVISOR` for the allocator and huge pages.
-const RESIDENT_BYTES: u64 = 6 << 20;
-const RESIDENT_DIVISOR: u64 = 32;
 /// The largest window fills a link of 1.6 Gbit/s with a round trip of 40 ms.
 const WINDOW_BYTES_MAX: u64 = 8 << 20;
 const WINDOW_BYTES_MIN: u64 = 128 << 10;
@@ -36,6 +34,7 @@ pub(super) enum ExistingKeys {
 /// The values of `maxmemory` that a master needs.
 pub(super) struct Forecast<'a> {
     master: &'a Node,
+    capacity: Capacity,
     /// To evict nothing. Keys that will be overwritten count twice.
     all_bytes: u64,
     /// To complete the restore on an empty master that evicts whatever it can.
@@ -65,15 +64,16 @@ impl<'a> Forecast<'a> {
         }
         let unevictable_bytes = needed(empty_bytes, demand.unevictable_bytes);
         let measured_bytes = needed(empty_bytes, demand.unevictable_bytes - demand.extrapolated_bytes);
-        Forecast { master, all_bytes, unevictable_bytes, measured_bytes, existing, keeps_keys }
+        let capacity = Capacity::of(info);
+        Forecast { master, capacity, all_bytes, unevictable_bytes, measured_bytes, existing, keeps_keys }
     }
 
     /// Fails if even eviction cannot make the restore fit. A restore that may fit is refused only if it deletes keys.
     pub(super) fn require_completion(&self) -> Result<()> {
-        if self.unevictable_bytes <= self.limit() {
+        if self.unevictable_bytes <= self.capacity.bytes() {
             return Ok(());
         }
-        let may_fit = self.measured_bytes <= self.limit();
+        let may_fit = self.measured_bytes <= self.capacity.bytes();
         if may_fit && self.existing != ExistingKeys::Flushed {
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl<'a> Forecast<'a> {
     }
 
     pub(super) fn require_no_eviction(&self) -> Result<()> {
-        if self.all_bytes > self.maxmemory() || (self.all_bytes > self.limit() && !self.keeps_keys) {
+        if self.all_bytes > self.capacity.maxmemory || (self.all_bytes > self.capacity.bytes() && !self.keeps_keys) {
             bail!("{}; {}, or pass --allow-eviction", self.describe_excess(), self.remedy(self.all_bytes));
         }
         Ok(())
@@ -103,47 +103,27 @@ impl<'a> Forecast<'a> {
     pub(super) fn warning(&self) -> Option<String> {
         let consequence = if self.keeps_keys {
             "unless enough keys are overwritten, it will evict keys, or stop the restore with OOM"
-        } else if self.unevictable_bytes > self.limit() {
+        } else if self.unevictable_bytes > self.capacity.bytes() {
             "unless that prediction is too high, it will stop the restore with OOM"
         } else {
             "it will evict keys"
         };
-        (self.all_bytes > self.limit()).then(|| format!("warning: {}; {consequence}", self.describe_excess()))
+        (self.all_bytes > self.capacity.bytes()).then(|| format!("warning: {}; {consequence}", self.describe_excess()))
     }
 
     /// How many bytes of requests may be unanswered. A master that delays writes buffers all of them, which must neither
     /// close the connection, nor evict keys, nor take the memory that the remaining keys need.
     pub(super) fn window_bytes(&self, config: &Fields) -> usize {
-        let needed_bytes = if self.all_bytes <= self.limit() { self.all_bytes } else { self.unevictable_bytes };
-        let spare_bytes = self.limit().saturating_sub(needed_bytes);
+        let needed_bytes =
+            if self.all_bytes <= self.capacity.bytes() { self.all_bytes } else { self.unevictable_bytes };
+        let spare_bytes = self.capacity.bytes().saturating_sub(needed_bytes);
         let bytes_of = |name: &str| match config.text(name).strip_suffix('%') {
-            Some(percent) => (self.maxmemory() / 100).saturating_mul(percent.parse().unwrap_or(0)),
+            Some(percent) => (self.capacity.maxmemory / 100).saturating_mul(percent.parse().unwrap_or(0)),
             None => config.number(name),
         };
         let smallest = INPUT_LIMITS.into_iter().map(bytes_of).filter(|bytes| *bytes > 0).fold(spare_bytes, u64::min);
         // A buffer's capacity can be twice its content, and other clients share some of the limits.
         (smallest / 4).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX) as usize
-    }
-
-    fn limit(&self) -> u64 {
-        self.maxmemory().min(self.process_capacity())
-    }
-
-    fn maxmemory(&self) -> u64 {
-        match self.master.info.number("maxmemory") {
-            0 => u64::MAX,
-            bytes => bytes,
-        }
-    }
-
-    /// The most data that the server accepts within its process's limit, below which it keeps a margin.
-    fn process_capacity(&self) -> u64 {
-        let limit = self.master.info.number("process_memory_limit");
-        if limit == 0 {
-            return u64::MAX;
-        }
-        let server_margin = (limit / 16).clamp(4 << 20, 512 << 20);
-        limit.saturating_sub(server_margin + RESIDENT_BYTES + limit / RESIDENT_DIVISOR)
     }
 
     fn describe_excess(&self) -> String {
@@ -156,16 +136,16 @@ impl<'a> Forecast<'a> {
     }
 
     fn describe_limit(&self) -> String {
-        if self.maxmemory() <= self.process_capacity() {
-            format!("its maxmemory is {}", HumanBytes(self.maxmemory()))
+        if self.capacity.maxmemory <= self.capacity.process_bytes {
+            format!("its maxmemory is {}", HumanBytes(self.capacity.maxmemory))
         } else {
-            format!("its process's memory limit leaves {}", HumanBytes(self.process_capacity()))
+            format!("its process's memory limit leaves {}", HumanBytes(self.capacity.process_bytes))
         }
     }
 
     fn remedy(&self, needed_bytes: u64) -> String {
         let megabytes = needed_bytes.div_ceil(1 << 20);
-        if needed_bytes <= self.process_capacity() {
+        if needed_bytes <= self.capacity.process_bytes {
             format!("raise maxmemory to {megabytes}mb")
         } else {
             format!("give it the memory for a maxmemory of {megabytes}mb")
