@@ -83,6 +83,7 @@ fn new_shards_go_to_the_zones_with_the_fewest_masters() {
 fn new_and_orphaned_replicas_go_to_exposed_shards() {
     let mut lab = cluster("ab bb cc aa", NO_MIGRATION);
     assert!(lab.ok("cluster remove-node @0 @6 @7 --dry-run").contains("--move-replicas"));
+    assert!(!lab.ok("cluster remove-node @0 @6 --dry-run").contains("could be elected"));
     start(&mut lab, 8, "b");
     lab.ok("cluster add-node @0 @8 --as-replica --yes --wait 60");
     lab.ok("cluster remove-node @0 @6 --yes");
@@ -158,14 +159,66 @@ fn a_repair_under_writes_needs_one_full_sync_per_exposed_shard() {
 }
 
 #[test]
-fn a_repair_works_on_valkey_and_with_empty_masters() {
-    let valkey = environment::reference_server("RUSSET_TEST_VALKEY");
-    for program in [RUSSET].into_iter().chain(valkey.as_deref()) {
-        let lab = cluster_of(program, "aa bb cc", NO_MIGRATION);
-        lab.fill(1, "value");
-        lab.ok(REPAIR);
-        lab.ok(SURVIVES);
+fn a_repair_works_with_empty_masters() {
+    let lab = cluster("aa bb cc", NO_MIGRATION);
+    lab.fill(1, "value");
+    lab.ok(REPAIR);
+    lab.ok(SURVIVES);
+}
+
+#[test]
+fn a_valkey_replica_moves_only_into_a_shard_with_a_synced_replica() {
+    let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    let mut lab = cluster_of(&valkey, "aa bc ca", NO_MIGRATION);
+    lab.fails(REPAIR, "cannot be moved into a shard without a synced replica");
+    assert_eq!(layout(&lab), "aa bc ca");
+    lab.start(6, &valkey, &format!("--availability-zone b {NO_MIGRATION}"));
+    lab.ok("cluster add-node @0 @6 --replica-of @0 --yes --wait 60");
+    lab.ok(SURVIVES);
+
+    // The first shard is exposed again, but now keeps a replica throughout.
+    lab.call::<()>(6, "CONFIG SET availability-zone a");
+    assert_eq!(lab.json(REPAIR)["moved_replicas"], 2);
+    lab.ok(SURVIVES);
+}
+
+#[test]
+fn remove_node_warns_of_a_valkey_replica_that_changes_its_shard() {
+    let Some(valkey) = environment::reference_server("RUSSET_TEST_VALKEY") else { return };
+    let lab = cluster_of(&valkey, "a b cb", NO_MIGRATION);
+    expect(&mut lab.tool("cluster remove-node @0 @2 --dry-run"), 0, "could be elected without that master's data");
+    lab.ok("cluster remove-node @0 @2 @3 --yes");
+    lab.ok("cluster add-node @0 @3 --replica-of @0 --yes --wait 60");
+}
+
+#[test]
+fn a_replica_needs_a_margin_below_the_limit_of_its_process() {
+    let lab = cluster("aa bc ca", NO_MIGRATION);
+    // Node 1 must move to one of these masters. Node 3 already is the replica of node 2.
+    for (master, key) in [(2, "c"), (4, "a")] {
+        lab.call::<()>(master, &format!("SETRANGE {key} 20000000 x"));
+        wait_until(|| lab.call(master + 1, "DBSIZE"));
     }
+    let memory: String = lab.call(2, "INFO memory");
+    let number = |name| info::find(&memory, name).and_then(|value| value.parse::<u64>().ok()).expect(name);
+    let data_bytes = number("used_memory") - number("mem_not_counted_for_evict");
+    let set_limit = |node, bytes: u64| lab.call::<()>(node, &format!("CONFIG SET process-memory-limit {bytes}"));
+    let dry_run = format!("{REPAIR} --dry-run");
+    for node in [1, 3] {
+        set_limit(node, data_bytes / 100 * 105);
+    }
+    lab.fails(&dry_run, "its process's memory limit leaves");
+    expect(&mut lab.tool("cluster spread @0 --yes"), 0, &format!("skip 127.0.0.1:{}", lab.port(3)));
+
+    for node in [1, 3] {
+        set_limit(node, data_bytes * 2);
+    }
+    assert!(!lab.ok(&dry_run).contains("skip"));
+    // A full master has replicas of its own size.
+    for node in 0..6 {
+        set_limit(node, data_bytes + (9 << 20));
+    }
+    assert!(!lab.ok(&dry_run).contains("skip"));
 }
 
 /// Redis has no zones, so the layout is `aa bc ca` over hosts.

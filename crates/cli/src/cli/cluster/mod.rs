@@ -7,6 +7,7 @@ mod balance;
 mod call;
 mod check;
 pub(super) mod create;
+mod early_election;
 mod eviction;
 pub(super) mod failover;
 mod fix;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::slot_migration::{self, MigrationOptions, Scope};
-use super::{Seed, join, lost_shard, placement};
+use super::{Seed, early_election, join, lost_shard, placement};
 use crate::admin::address::Address;
 use crate::admin::placement::Layout;
 use crate::admin::survey::{Node, Survey};
@@ -125,6 +125,9 @@ fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], argum
     let stays = |node: &Node| !leaving.contains(&node.id());
     let mut plan: Vec<String> =
         orphans.iter().map(|(replica, master)| join::describe_replica(replica, master)).collect();
+    plan.extend(
+        orphans.iter().filter_map(|(replica, master)| warn_of_early_election(survey, leaving, replica, master)),
+    );
     for node in survey.nodes.iter().filter(|node| !stays(node)) {
         plan.push(match &node.error {
             Some(error) => format!("forget node {} ({error})", node.id()),
@@ -144,6 +147,26 @@ fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], argum
     let remaining: Vec<&Node> = survey.nodes.iter().filter(|node| stays(node)).collect();
     plan.extend(placement::warnings(&remaining_layout(survey, leaving, orphans), &remaining));
     plan
+}
+
+fn warn_of_early_election(survey: &Survey, leaving: &[&str], replica: &Node, master: &Node) -> Option<String> {
+    if survey.shard_master(replica).is_some_and(|own| own.id() == master.id()) {
+        return None;
+    }
+    let is_successor = |node: &Node| node.is_link_up() && node.server().is_candidate && !leaving.contains(&node.id());
+    let is_at_risk = match survey.replicas_of(master).any(is_successor) {
+        true => early_election::may_beat_synced_replica(replica),
+        false => early_election::may_win_unopposed(replica),
+    };
+    if !is_at_risk {
+        return None;
+    }
+    Some(format!(
+        "warning: {} changes its shard, but {}. To avoid that, remove it too, and add it again with \
+         `russet cluster add-node --replica-of`",
+        replica.address,
+        early_election::describe_risk(replica, master)
+    ))
 }
 
 async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: &Address) -> Result<()> {

@@ -6,10 +6,12 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 
 use crate::admin::Result;
+use crate::admin::capacity::Capacity;
 use crate::admin::client::Client;
 use crate::admin::placement::Server;
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
+use crate::cli::cluster::early_election;
 
 pub(super) struct Inventory<'a> {
     pub(super) survey: &'a Survey,
@@ -52,16 +54,14 @@ impl<'a> Inventory<'a> {
         let Entry { node: replica, settings: actual } = &self.by_id[replica.id];
         let is_own_master = replica.member.replicates(&master.member);
         let relation = if is_own_master { "its master" } else { "the master" };
-        if limit(replica, "maxmemory") < limit(master, "maxmemory") {
+        if Capacity::of(&replica.info).maxmemory < Capacity::of(&master.info).maxmemory {
             return Some(format!("it has less maxmemory than {relation} {}", master.address));
         }
-        if !is_own_master && may_be_elected_before_sync(replica) {
-            let (product, version) = replica.product();
-            return Some(format!(
-                "it runs {product} {version}; if {} failed during the sync, it could be elected without that \
-                 master's data. Add an empty node with `russet cluster add-node --replica-of` instead",
-                master.address
-            ));
+        if let Some(shortage) = process_shortage(master, replica) {
+            return Some(shortage);
+        }
+        if !is_own_master && early_election::may_beat_synced_replica(replica) {
+            return Some(early_election::describe_move(replica, master));
         }
         if !is_own_master && let Some(obstacle) = sync_obstacle(master, replica) {
             return Some(obstacle);
@@ -73,25 +73,39 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Could this replica win an election in a new shard before its first sync there? Redis does so even against a synced
-/// replica, which then discards the shard's data. Only Russet and Valkey 9 are known not to.
-fn may_be_elected_before_sync(replica: &Node) -> bool {
-    match replica.product() {
-        ("Russet", _) => false,
-        ("Valkey", version) => version.starts_with("7.") || version.starts_with("8."),
-        _ => true,
+/// Why the process of `replica` could not keep the data of `master` after a promotion.
+fn process_shortage(master: &Node, replica: &Node) -> Option<String> {
+    let capacity = Capacity::of(&replica.info);
+    let saved_bytes = if replica.compresses_values() { 0 } else { master.info.number("compression_saved_bytes") };
+    let needed = match replica.member.replicates(&master.member) {
+        true => replica.info.data_memory(),
+        false => master.info.data_memory().saturating_add(saved_bytes),
+    };
+    // A master that is full can exceed the estimate. A replica of the same size is no worse than that master.
+    let is_as_large = saved_bytes == 0 && capacity.at_best().process_bytes >= Capacity::of(&master.info).process_bytes;
+    if is_as_large || needed <= capacity.process_bytes {
+        return None;
     }
+    Some(format!(
+        "its process's memory limit leaves {}, and the data of {} need {}",
+        HumanBytes(capacity.process_bytes),
+        master.address,
+        HumanBytes(needed)
+    ))
 }
 
 /// Why `replica` might be unable to load the data of `master`, which it does not follow yet.
 fn sync_obstacle(master: &Node, replica: &Node) -> Option<String> {
     let mut needed = master.info.data_memory();
-    let mut available = limit(replica, "process_memory_limit").min(limit(replica, "total_system_memory"));
+    let mut available = match replica.info.number("total_system_memory") {
+        0 => u64::MAX,
+        bytes => bytes,
+    };
     let saved = master.info.number("compression_saved_bytes");
     if saved > 0 && !replica.compresses_values() {
         // Without compression, the master's data can exceed an equal `maxmemory`.
         needed = needed.saturating_add(saved);
-        available = available.min(limit(replica, "maxmemory"));
+        available = available.min(Capacity::of(&replica.info).maxmemory);
     }
     if needed > available {
         let [needed, available] = [needed, available].map(HumanBytes);
@@ -102,12 +116,4 @@ fn sync_obstacle(master: &Node, replica: &Node) -> Option<String> {
     let is_compatible =
         master.product() == (product, version) || (product == "Russet" && master.product().0 != "Russet");
     (!is_compatible).then(|| format!("it runs {product} {version}, and may not load the data of {}", master.address))
-}
-
-/// The value of an INFO field in which zero means no limit.
-fn limit(node: &Node, field: &str) -> u64 {
-    match node.info.number(field) {
-        0 => u64::MAX,
-        bytes => bytes,
-    }
 }

@@ -6,7 +6,7 @@ use crate::admin::placement::{Domain, Layout, Move, Repair, Shard};
 use crate::admin::settings::{ReplicaKind, RequiredReplicas};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
-use crate::cli::cluster::join;
+use crate::cli::cluster::{early_election, join};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 use futures_util::future::join_all;
@@ -74,7 +74,7 @@ pub(super) async fn describe<'a>(
     lines
 }
 
-/// Fails if a move could not complete, would stop writes, or could be undone by the servers.
+/// Fails if a move could not complete, could lose data, would stop writes, or could be undone by the servers.
 pub(super) fn check<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>, moves: &[Move<'a>]) -> Result<()> {
     if moves.is_empty() {
         return Ok(());
@@ -88,6 +88,12 @@ pub(super) fn check<'a>(inventory: &Inventory<'a>, layout: &Layout<'a>, moves: &
             if let Some(obstacle) = peer_access::obstacle(from, to, Purpose::Replication) {
                 bail!("{obstacle}");
             }
+        }
+        // Each move starts only while all replicas are in sync.
+        let has_synced_replica = current.shards[step.to].candidates().count() > 0;
+        if !has_synced_replica && early_election::may_win_unopposed(replica.node) {
+            let reason = early_election::describe_move(replica.node, master.node);
+            bail!("{} cannot be moved into a shard without a synced replica: {reason}", replica.node.address);
         }
         current.apply(step);
         require_enough_replicas(inventory, &current.shards[step.from], &format!("moving {}", replica.node.address))?;
