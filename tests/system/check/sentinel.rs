@@ -20,7 +20,7 @@ const LEAST_PRIVILEGE: Setup<'_> = Setup {
               user watcher on >watch &__sentinel__:hello +ping +info +subscribe +publish +multi +exec +slaveof \
               +config|rewrite +client|kill +client|setname; \
               user monitor on >look +info +config|get +acl|list +slowlog|get +pubsub|numsub +subscribe \
-              &__sentinel__:hello +command|info +client|list",
+              &__sentinel__:hello +command|info +client|list +memory|usage ~russet:restore-in-progress",
     sentinels: "requirepass other; sentinel auth-user cache watcher; sentinel auth-pass cache watch; \
                 user monitor on >look +info +acl|list +sentinel|masters +sentinel|master +sentinel|replicas \
                 +sentinel|sentinels +sentinel|myid +sentinel|ckquorum +sentinel|config",

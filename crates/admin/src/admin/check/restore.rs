@@ -1,10 +1,10 @@
 //! Detects a restore that is running or was interrupted.
 
-use super::Checker;
 use super::Severity::{Notice, Warning};
+use super::{Checker, Finding, Permissions, not_permitted};
 use crate::admin::client::Client;
 use crate::admin::connection::FrameExt;
-use crate::admin::survey::Survey;
+use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result};
 use crate::base::slot::Slot;
 
@@ -13,10 +13,35 @@ use crate::base::slot::Slot;
 pub const RESTORE_MARKER: &str = "russet:restore-in-progress";
 
 pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> Result<bool> {
-    let owner = survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())).filter(|node| node.is_cluster_up());
-    let Some(owner) = owner else { return Ok(false) };
+    match survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())) {
+        Some(owner) if owner.is_cluster_up() => has_marker(client, owner).await,
+        _ => Ok(false),
+    }
+}
+
+/// The check outside a cluster. A replica is asked if the survey has no master, as in a replica's console.
+pub(super) async fn check_restore(client: &Client, survey: &Survey, permissions: Permissions) -> Vec<Finding> {
+    let master = survey.reachable().find(|node| node.info.text("role") == "master" && node.member.is_master());
+    let server = master.or_else(|| survey.reachable().find(|node| node.is_link_up()));
+    let mut checker = Checker::of_servers(survey);
+    // A server that is down or loading has a finding of its own.
+    if let Some(server) = server.filter(|server| !server.is_loading()) {
+        if permissions.may_read_restore_marker {
+            checker.restore(has_marker(client, server).await);
+        } else {
+            checker.restore(Err(not_permitted()));
+        }
+    }
+    checker.findings
+}
+
+async fn has_marker(client: &Client, node: &Node) -> Result<bool> {
     // Unlike EXISTS, MEMORY USAGE does not count as a keyspace miss.
-    Ok(client.call(&owner.address, &["MEMORY", "USAGE", RESTORE_MARKER]).await?.count() > 0)
+    let reply = match client.call(&node.address, &["MEMORY", "USAGE", RESTORE_MARKER]).await {
+        Err(error) if error.is_unknown_command() => client.call(&node.address, &["EXISTS", RESTORE_MARKER]).await,
+        reply => reply,
+    };
+    Ok(reply?.count() > 0)
 }
 
 impl Checker<'_> {

@@ -1,6 +1,7 @@
 //! The checks that the console runs outside a cluster, where it may contact only the node that serves it.
 
 use super::Severity::{Notice, Warning};
+use super::restore::check_restore;
 use super::{Checker, Finding, Permissions, fetch_settings};
 use crate::admin::Result;
 use crate::admin::address::Address;
@@ -14,6 +15,7 @@ pub(crate) async fn check_server(client: &Client, address: &Address, permissions
     let mut checker = Checker::of_servers(&survey);
     let settings = checker.readable_settings(&results, Notice);
     checker.servers(&settings);
+    checker.findings.extend(check_restore(client, &survey, permissions).await);
     checker.findings.sort_by_key(|finding| finding.severity);
     Ok(checker.findings)
 }
