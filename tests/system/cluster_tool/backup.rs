@@ -187,14 +187,19 @@ fn eviction_during_a_restore_is_an_error() {
     let killed = lab.spawn(&restore);
     wait_until(is_waiting);
     kill(killed);
+    // Only the marker survives.
+    let evict_all = || {
+        lab.ok("cluster call @0 --yes --masters CONFIG SET maxmemory 1");
+        wait_until(|| lab.key_count() <= 1);
+        lab.ok("cluster call @0 --masters CONFIG SET maxmemory 0");
+    };
+    evict_all();
     expect(&mut lab.tool("cluster check @0"), 1, "[incomplete-restore]");
     wait_until(|| !is_waiting());
     std::thread::scope(|scope| {
         scope.spawn(|| lab.fails(&restore, "has evicted"));
         wait_until(is_waiting);
-        lab.ok("cluster call @0 --yes --masters CONFIG SET maxmemory 1");
-        wait_until(|| lab.key_count() == 0);
-        lab.ok("cluster call @0 --masters CONFIG SET maxmemory 0");
+        evict_all();
         lab.call::<()>(3, "CLIENT UNPAUSE");
     });
     lab.ok(&restore);

@@ -4,12 +4,15 @@ use std::fmt::Display;
 
 use redis::InfoDict;
 use regex::Regex;
+use rustix::process::Signal;
 
-use super::harness::{Lab, RUSSET, expect, wait_until};
+use super::harness::{Lab, RUSSET, expect, kill, wait_until};
+use super::migrate::start;
 use crate::environment;
 
 const SOURCE: u16 = 0;
 const TARGET: u16 = 1;
+const REPLICA: u16 = 2;
 const DATASET_BYTES: u64 = 1536 << 10;
 const BACK_UP: &str = "cluster backup @0 backup --timeout 60";
 const RESTORE: &str = "cluster restore @1 backup --flush --allow-eviction --yes --timeout 60";
@@ -318,7 +321,7 @@ fn the_targets_own_settings_and_indexes_count() {
 
 #[test]
 fn an_extrapolated_index_prevents_only_a_restore_that_deletes_keys() {
-    let lab = source_and_target("");
+    let mut lab = source_and_target("");
     // Many indexes make each sample small.
     for number in 0..63 {
         lab.call::<()>(SOURCE, &format!("FT.CREATE unused{number} PREFIX 1 unused SCHEMA price NUMERIC"));
@@ -332,9 +335,29 @@ fn an_extrapolated_index_prevents_only_a_restore_that_deletes_keys() {
     lab.ok(BACK_UP);
     assert!(!completes_or_is_refused(&lab, keys, maxmemory, "a target with keys"));
 
+    // An interrupted merge leaves the marker beside the target's own key, which is still protected.
+    let dry_run = format!("{RESTORE} --dry-run");
+    lab.call::<()>(TARGET, "ACL SETUSER limited on nopass +@all ~*russet:restore-in-progress %R~*");
+    lab.fails("cluster restore @1 backup --merge --allow-eviction --yes --user limited", "The restore is incomplete");
+    lab.fails(&dry_run, "cannot evict");
+
     lab.call::<()>(TARGET, "FLUSHALL SYNC");
+    // A paused replica keeps the next attempt from finishing.
+    lab.start(REPLICA, RUSSET, "--cluster-enabled no --replicaof 127.0.0.1 @1");
+    wait_until(|| lab.call::<String>(TARGET, "INFO replication").contains("state=online"));
+    lab.call::<()>(REPLICA, "CLIENT PAUSE 600000 WRITE");
+    let mut interrupted = lab.spawn(RESTORE);
+    wait_until(|| lab.call::<u64>(TARGET, "DBSIZE") > 1 || interrupted.try_wait().expect("a status").is_some());
+    kill(interrupted);
+    lab.stop(REPLICA, Signal::KILL);
+
     expect(&mut lab.tool(RESTORE), 0, "unless that prediction is too high");
     assert_eq!(lab.call::<u64>(TARGET, "DBSIZE"), keys);
+
+    // This is what remains if the restore of an empty target is interrupted during its flush.
+    lab.call::<()>(TARGET, "FLUSHALL SYNC");
+    lab.call::<()>(TARGET, "SET russet:restore-in-progress flushing");
+    lab.ok(&dry_run);
 }
 
 #[test]
@@ -352,6 +375,19 @@ fn the_limit_of_the_process_counts_without_maxmemory() {
     lab.call::<()>(SOURCE, "DEBUG POPULATE 2600 key 10000");
     lab.ok(BACK_UP);
     lab.fails(&format!("{RESTORE} --dry-run"), "its process's memory limit");
+}
+
+/// With 32 MiB, a server was observed to evict above 22 to 23 MiB of data.
+#[test]
+fn a_migration_has_the_same_capacity_within_its_tolerance() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "enable-debug-command yes\nsave \"\"");
+    start(&mut lab, 1..2, RUSSET, "process-memory-limit 32mb");
+    let migration = "migrate @0 @1 --dry-run";
+    lab.call::<()>(SOURCE, "DEBUG POPULATE 2150 key 10000");
+    lab.ok(migration);
+    lab.call::<()>(SOURCE, "DEBUG POPULATE 2420 key 10000");
+    lab.fails(migration, "cannot hold the data");
 }
 
 #[test]

@@ -242,6 +242,8 @@ pub trait FrameExt {
     fn text(&self) -> String;
     fn count(&self) -> u64;
     fn elements(&self) -> &[Frame];
+    /// Looks up a name in an array of alternating names and values.
+    fn field(&self, name: &str) -> Option<&Frame>;
 }
 
 impl FrameExt for Frame {
@@ -259,6 +261,11 @@ impl FrameExt for Frame {
 
     fn elements(&self) -> &[Frame] {
         if let Frame::Array(elements) = self { elements } else { &[] }
+    }
+
+    fn field(&self, name: &str) -> Option<&Frame> {
+        let (pairs, _) = self.elements().as_chunks();
+        pairs.iter().find(|[own, _]| own.bytes() == name.as_bytes()).map(|[_, value]| value)
     }
 }
 

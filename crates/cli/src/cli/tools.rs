@@ -121,7 +121,7 @@ pub(super) fn convert(arguments: &[String], seed: u64) -> ExitCode {
 }
 
 /// A node without listeners, to load data files into.
-fn node(seed: u64) -> io::Result<Node> {
+pub(super) fn node(seed: u64) -> io::Result<Node> {
     let clock = Clock::new();
     let now = clock.now();
     let host = Box::new(RealHost::without_sockets(clock)?);

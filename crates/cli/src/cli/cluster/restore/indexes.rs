@@ -1,6 +1,6 @@
 //! Reads, drops and creates the definitions of the target's search indexes.
 
-use super::MARKER;
+use super::{MARKER, unless_refused};
 use crate::admin::Result;
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::survey::Node;
@@ -90,32 +90,25 @@ async fn drop_if_exists(connection: &mut Connection, name: &[u8]) -> Result<()> 
     }
 }
 
-fn unless_refused(reply: Result<Frame>) -> Result<Option<Frame>> {
-    match reply {
-        Err(error) if error.is_connection_failure() => Err(error),
-        reply => Ok(reply.ok()),
-    }
-}
-
 /// Converts a reply of FT.INFO to arguments of FT.CREATE.
 fn create_arguments(name: &Frame, info: &Frame) -> Option<Words> {
-    let definition = value_of(info, "index_definition")?;
-    let prefixes = value_of(definition, "prefixes")?.elements();
-    let mut words = vec![word(name), "ON".into(), word(value_of(definition, "key_type")?)];
+    let definition = info.field("index_definition")?;
+    let prefixes = definition.field("prefixes")?.elements();
+    let mut words = vec![word(name), "ON".into(), word(definition.field("key_type")?)];
     words.extend(["PREFIX".into(), prefixes.len().to_string().into()]);
     words.extend(prefixes.iter().map(word));
-    if let Some(filter) = value_of(definition, "filter") {
+    if let Some(filter) = definition.field("filter") {
         words.extend(["FILTER".into(), word(filter)]);
     }
     words.push("SCHEMA".into());
-    for field in value_of(info, "attributes")?.elements() {
+    for field in info.field("attributes")?.elements() {
         let [_, identifier, _, alias, _, kind, options @ ..] = field.elements() else { return None };
         words.extend([word(identifier), "AS".into(), word(alias), word(kind)]);
         if kind.bytes() == b"VECTOR" {
             words.extend(vector_arguments(field)?);
         } else {
             // The tags of a JSON document have an empty separator by default, which FT.CREATE does not accept.
-            let has_empty_separator = value_of(field, "SEPARATOR").is_some_and(|value| value.bytes().is_empty());
+            let has_empty_separator = field.field("SEPARATOR").is_some_and(|value| value.bytes().is_empty());
             words.extend(options.iter().skip(if has_empty_separator { 2 } else { 0 }).map(word));
         }
     }
@@ -125,19 +118,13 @@ fn create_arguments(name: &Frame, info: &Frame) -> Option<Words> {
 fn vector_arguments(field: &Frame) -> Option<Words> {
     let mut parameters: Words = Vec::new();
     for (name, keyword) in [("data_type", "TYPE"), ("dim", "DIM"), ("distance_metric", "DISTANCE_METRIC"), ("M", "M")] {
-        if let Some(value) = value_of(field, name) {
+        if let Some(value) = field.field(name) {
             parameters.extend([keyword.into(), word(value)]);
         }
     }
-    let mut words = vec![word(value_of(field, "algorithm")?), parameters.len().to_string().into()];
+    let mut words = vec![word(field.field("algorithm")?), parameters.len().to_string().into()];
     words.extend(parameters);
     Some(words)
-}
-
-/// Looks up a name in an array of alternating names and values.
-fn value_of<'a>(pairs: &'a Frame, wanted: &str) -> Option<&'a Frame> {
-    let (pairs, _) = pairs.elements().as_chunks();
-    pairs.iter().find(|[name, _]| name.bytes() == wanted.as_bytes()).map(|[_, value]| value)
 }
 
 fn word(frame: &Frame) -> Vec<u8> {

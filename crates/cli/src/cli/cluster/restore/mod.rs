@@ -1,9 +1,11 @@
 //! `russet cluster restore`: verifies the files and the cluster, then writes every key with RESTORE. Deliberately absent:
 //! following redirections. After a failover, acknowledged keys may be missing, so the restore fails and must be repeated.
 
+mod commands;
 mod demand;
 mod files;
 mod indexes;
+mod libraries;
 mod marker;
 mod memory;
 mod permissions;
@@ -21,7 +23,7 @@ use futures_util::future::{join, try_join, try_join_all};
 
 use super::Seed;
 use crate::admin::check::RESTORE_MARKER as MARKER;
-use crate::admin::connection::FrameExt;
+use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, Result, bail};
 use crate::cli::output::{BYTES, Outcome, bar, counted};
@@ -116,6 +118,13 @@ fn is_out_of_memory(error: &Error) -> bool {
     error.code() == "OOM"
 }
 
+fn unless_refused(reply: Result<Frame>) -> Result<Option<Frame>> {
+    match reply {
+        Err(error) if error.is_connection_failure() => Err(error),
+        reply => Ok(reply.ok()),
+    }
+}
+
 async fn write(
     session: &Session<'_>,
     target: &Target,
@@ -123,14 +132,17 @@ async fn write(
     plan: &Plan,
     arguments: &Arguments,
 ) -> Result<Totals> {
-    let marker = Marker::new(&session.client, target, source)?;
+    let mut marker = Marker::new(&session.client, target, source)?;
+    if plan.keeps_other_keys {
+        marker.record_merge();
+    }
     // A library that does not load, or an index that cannot be created, must stop the restore before any key is deleted.
     let tolerate_full_master = |result| match result {
         Err(error) if arguments.flush && is_out_of_memory(&error) => Ok(()),
         result => result,
     };
-    let loads =
-        running_masters(target).map(async |master| tolerate_full_master(load_libraries(session, master, source).await));
+    let loads = running_masters(target)
+        .map(async |master| tolerate_full_master(libraries::load(session, master, source).await));
     try_join_all(loads).await?;
     tolerate_full_master(indexes::create_all(session, target.marker_owner()?, &source.catalog).await)?;
     if arguments.flush {
@@ -145,15 +157,16 @@ async fn write(
         |(index, master): (usize, _)| Writer::open(session, master, plan.window_bytes[index], evictions[index].clone());
     let (marked, writers) = join(marker.set(), try_join_all(target.survey.owners().enumerate().map(open))).await;
     marked?;
-    let written = write_keys(session, target, source, writers?, &evictions).await;
+    let written = marker.maintain_during(write_keys(session, target, source, writers?, &evictions)).await;
     if written.is_err() {
         // Set the marker again, because it may have been evicted.
         let _ = marker.set().await;
     }
     let mut totals = written?;
     // The marker is none of the user's keys, whether it was present or evicted.
+    totals.evicted_keys = totals.evicted_keys.saturating_sub(marker.eviction_count());
     match marker.remove().await? {
-        Holder::ThisRestore => totals.present_keys = totals.present_keys.saturating_sub(1),
+        Holder::ThisRestore | Holder::ThisMerge => totals.present_keys = totals.present_keys.saturating_sub(1),
         Holder::Nobody => totals.evicted_keys = totals.evicted_keys.saturating_sub(1),
         Holder::AnotherRestore => {}
     }
@@ -182,21 +195,10 @@ async fn flush(session: &Session<'_>, target: &Target, source: &Source, marker: 
     for master in running_masters(target).filter(|master| master.address != first.address) {
         flush_master(master).await?;
     }
-    try_join_all(running_masters(target).map(|master| load_libraries(session, master, source))).await?;
+    try_join_all(running_masters(target).map(|master| libraries::load(session, master, source))).await?;
     // A flush keeps the index definitions.
     indexes::drop_all(session, first, &source.catalog).await?;
     indexes::create_all(session, first, &source.catalog).await
-}
-
-async fn load_libraries(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
-    if source.libraries.is_empty() {
-        return Ok(());
-    }
-    let mut connection = session.client.connect(&master.address).await?;
-    for code in source.libraries.values() {
-        connection.call_bytes(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
-    }
-    Ok(())
 }
 
 /// Succeeds once the masters that were surveyed, and their connected replicas, have received every key.

@@ -1,13 +1,15 @@
 //! Checks for every known cause of a failed restore, before anything is written.
 
-use futures_util::future::{try_join, try_join_all};
+use std::collections::BTreeSet;
+
+use futures_util::future::{join_all, try_join_all, try_join3};
 use indicatif::HumanBytes;
 
 use super::marker::{Holder, Marker};
 use super::memory::{ExistingKeys, Forecast};
 use super::source::Source;
 use super::target::{REQUEST_LIMITS, Target};
-use super::{Arguments, MARKER, indexes, is_out_of_memory};
+use super::{Arguments, MARKER, commands, indexes, is_out_of_memory, libraries, running_masters};
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result, bail};
@@ -24,6 +26,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<String>,
     /// The window of each master's `Writer`, in the order of `Survey::owners`.
     pub(super) window_bytes: Vec<usize>,
+    /// Whether the target keeps keys that no attempt of this restore has written.
+    pub(super) keeps_other_keys: bool,
 }
 
 pub(super) async fn check(
@@ -42,7 +46,8 @@ pub(super) async fn check(
     }
     let marker = Marker::new(&session.client, target, source)?;
     let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
-    let (holder, _) = try_join(marker.holder(), probes).await?;
+    let definitions = check_commands_and_libraries(session, target, source, arguments);
+    let (holder, _, unchecked) = try_join3(marker.holder(), probes, definitions).await?;
     if arguments.flush && !source.catalog.definitions().is_empty() {
         indexes::probe_drop(session, target.marker_owner()?, &source.catalog).await?;
     }
@@ -51,10 +56,17 @@ pub(super) async fn check(
     if holder == Holder::AnotherRestore && !source.filter.selects_all() {
         steps.push(format!("warning: another restore is running or was interrupted; its marker {MARKER} stays"));
     }
+    steps.extend(unchecked);
 
+    let has_other_keys = match holder {
+        Holder::Nobody => target.key_count() > 0,
+        Holder::ThisRestore => false,
+        // One key is the marker. A restore that is interrupted while it flushes an empty target leaves only that key.
+        Holder::ThisMerge | Holder::AnotherRestore => target.key_count() > 1,
+    };
     let existing = if arguments.merge {
         ExistingKeys::Kept
-    } else if arguments.flush && target.key_count() > 0 {
+    } else if arguments.flush && has_other_keys {
         ExistingKeys::Flushed
     } else {
         ExistingKeys::Replaced
@@ -78,7 +90,40 @@ pub(super) async fn check(
     if !shortages.is_empty() {
         bail!("{}", shortages.join("\n"));
     }
-    Ok(Plan { steps, window_bytes })
+    Ok(Plan { steps, window_bytes, keeps_other_keys: has_other_keys && !arguments.flush })
+}
+
+/// Checks the steps that precede the keys. Returns a warning for everything that could not be checked.
+async fn check_commands_and_libraries(
+    session: &Session<'_>,
+    target: &Target,
+    source: &Source,
+    arguments: &Arguments,
+) -> Result<BTreeSet<String>> {
+    let restored_libraries = libraries::inspect(source)?;
+    let index_master = target.marker_owner()?;
+    let checks = running_masters(target).map(async |master| {
+        let mut requests = commands::for_every_master(source, arguments);
+        if master.address == index_master.address {
+            requests.extend(commands::for_indexes(source));
+        }
+        let unchecked_commands = commands::check(session, master, &requests).await?;
+        let unchecked_libraries = libraries::check(session, master, &restored_libraries).await?;
+        Result::Ok([unchecked_commands, unchecked_libraries])
+    });
+    let mut warnings = BTreeSet::new();
+    let mut refusals = Vec::new();
+    for result in join_all(checks).await {
+        match result {
+            Ok(unchecked) => warnings.extend(unchecked.into_iter().flatten()),
+            Err(error) if error.is_connection_failure() => return Err(error),
+            Err(error) => refusals.push(error.message),
+        }
+    }
+    if !refusals.is_empty() {
+        bail!("{}", refusals.join("\n"));
+    }
+    Ok(warnings)
 }
 
 /// Returns the step that deals with the target's keys, if it needs one.
@@ -92,7 +137,7 @@ fn check_existing_keys(target: &Target, holder: Holder, arguments: &Arguments) -
         Ok(None)
     } else if arguments.merge {
         Ok(Some(format!("keep the {noun}'s {keys}, but overwrite those with the same name")))
-    } else if holder == Holder::ThisRestore {
+    } else if matches!(holder, Holder::ThisRestore | Holder::ThisMerge) {
         Ok(Some("repeat an interrupted restore, overwriting keys with the same name".to_owned()))
     } else if arguments.prefix.is_empty() {
         bail!("the {noun} has {keys}; pass --flush to delete them first, or --merge to keep them")

@@ -1,0 +1,116 @@
+//! The marker of an incomplete restore survives eviction, and every check reports it.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Child;
+
+use serde_json::Value;
+
+use super::harness::{Lab, RUSSET, expect, kill, wait_until};
+use super::migrate::start;
+use crate::environment;
+
+const MARKER: &str = "russet:restore-in-progress";
+const RESTORE: &str = "cluster restore @0 backup --flush --allow-eviction --yes";
+const FINDING: &str = "incomplete-restore";
+/// These ports of the lab serve the consoles of the master and the replica.
+const CONSOLES: [u16; 2] = [5, 6];
+
+/// A master and a replica that cannot hold all keys of their backup.
+fn small_cache(replica_program: &str, replica_options: &str) -> Lab {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no --maxmemory-policy allkeys-lru --http-port @5");
+    lab.ok("ping @0 --wait 60");
+    lab.call::<()>(0, "DEBUG POPULATE 12000 key 1000");
+    lab.ok("cluster backup @0 backup");
+    lab.call::<()>(0, "FLUSHALL SYNC");
+    lab.call::<()>(0, "CONFIG SET maxmemory 3mb");
+    lab.start(1, replica_program, &format!("--cluster-enabled no --replicaof 127.0.0.1 @0 {replica_options}"));
+    wait_until(|| lab.call::<String>(0, "INFO replication").contains("state=online"));
+    lab
+}
+
+/// Starts a restore that sends all keys, and then waits for the paused replica.
+fn stalled_restore(lab: &Lab) -> Child {
+    lab.call::<()>(1, "CLIENT PAUSE 600000 WRITE");
+    let tool = lab.spawn(RESTORE);
+    // The plan sends WAIT too, but on a connection without a name.
+    let is_waiting = |client: &str| client.contains("cmd=wait") && !client.contains(" name= ");
+    wait_until(|| lab.call::<String>(0, "CLIENT LIST").lines().any(is_waiting));
+    tool
+}
+
+/// The output of a check, whatever its exit code.
+fn report(lab: &Lab, arguments: &str) -> String {
+    let output = lab.tool(&format!("check {arguments}")).output().expect("the tool runs");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn console_findings(port: u16) -> String {
+    let request = |head: &str, body: &str| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
+        let length = body.len();
+        write!(stream, "{head}\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {length}\r\n\r\n{body}")
+            .expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        serde_json::from_str::<Value>(body).expect("JSON")
+    };
+    let login = r#"{"user": "default", "password": ""}"#;
+    let session = request("POST /api/session HTTP/1.0\r\nContent-Type: application/json", login);
+    let token = session["token"].as_str().expect("a token");
+    request(&format!("GET /api/findings HTTP/1.0\r\nX-Russet-Token: {token}"), "").to_string()
+}
+
+#[test]
+fn every_check_and_the_schedule_notice_a_killed_restore() {
+    let mut lab = small_cache(RUSSET, "--http-port @6");
+    kill(stalled_restore(&lab));
+    lab.call::<()>(1, "CLIENT UNPAUSE");
+    lab.fails("cluster backup @0 all --keep 1", "a restore is running or was interrupted");
+    expect(&mut lab.tool("check @0"), 1, FINDING);
+    wait_until(|| lab.call(1, &format!("EXISTS {MARKER}")));
+    for console in CONSOLES {
+        assert!(console_findings(lab.port(console)).contains(FINDING));
+    }
+
+    lab.call::<()>(0, "ACL SETUSER monitor on nopass +@all -memory");
+    lab.call::<()>(1, "ACL SETUSER monitor on nopass +@all -memory");
+    expect(&mut lab.tool("check @0 --user monitor --wait 60"), 0, "cannot check for an incomplete restore");
+    lab.call::<()>(0, &format!("ACL SETUSER monitor +memory|usage ~{MARKER}"));
+    expect(&mut lab.tool("check @0 --user monitor"), 1, FINDING);
+
+    let monitor = format!("sentinel monitor cache 127.0.0.1 {} 1", lab.port(0));
+    start(&mut lab, 2..3, RUSSET, &monitor);
+    assert!(report(&lab, "@2").contains(FINDING));
+
+    lab.ok(RESTORE);
+    assert!(!report(&lab, "@2").contains(FINDING));
+    assert!(!console_findings(lab.port(CONSOLES[0])).contains(FINDING));
+    assert!(lab.call::<String>(0, "INFO stats").contains("blessed_keys:0"));
+    lab.ok("cluster backup @0 all --keep 1");
+}
+
+#[test]
+fn a_marker_that_cannot_be_blessed_is_set_again() {
+    let Some(redis) = environment::reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let lab = small_cache(&redis, "");
+    let mut tool = stalled_restore(&lab);
+    lab.call::<()>(0, &format!("DEL {MARKER}"));
+    wait_until(|| lab.call(0, &format!("EXISTS {MARKER}")));
+    lab.call::<()>(1, "CLIENT UNPAUSE");
+    assert!(tool.wait().expect("a status").success());
+    assert!(!lab.call::<bool>(0, &format!("EXISTS {MARKER}")));
+}
+
+#[test]
+fn the_marker_is_found_without_the_command_memory() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no --rename-command MEMORY hidden");
+    lab.ok("ping @0 --wait 60");
+    lab.call::<()>(0, &format!("SET {MARKER} flushing"));
+    expect(&mut lab.tool("check @0"), 1, &format!("delete the key {MARKER}"));
+    lab.call::<()>(0, &format!("DEL {MARKER}"));
+    assert!(!lab.ok("check @0").contains("restore"));
+}

@@ -1,0 +1,103 @@
+//! The plan of a restore finds missing commands and conflicting functions before anything is deleted.
+
+use super::backup_schedule::standalone;
+use super::harness::{Lab, RUSSET, expect};
+
+const RESTORE: &str = "cluster restore @0 backup --flush --yes";
+/// The permissions that docs/backups.md requires.
+const OPERATOR: &str = "ACL SETUSER operator on nopass ~* +info +cluster|nodes +cluster|info +config|get +ping \
+                        +select +get +set +del +restore +wait +function|load +flushall +@search";
+
+fn load_library(lab: &Lab, node: u16, library: &str, function: &str) {
+    let code =
+        format!("#!lua name={library}\nredis.register_function('{function}', function() return '{library}' end)");
+    redis::cmd("FUNCTION").arg(&["LOAD", "REPLACE", &code]).exec(&mut lab.connect(node)).expect("a library");
+}
+
+/// Makes the server refuse writes until it is flushed.
+fn fill_up(lab: &Lab) {
+    for line in ["CONFIG SET maxmemory 0", "SETRANGE large 9000000 x", "CONFIG SET maxmemory 8mb"] {
+        lab.call::<()>(0, line);
+    }
+}
+
+/// Runs the commands that the refusal of `line` advises.
+fn follow_advice(lab: &Lab, line: &str, cause: &str) {
+    let refusal = expect(&mut lab.tool(&format!("{line} --json")), 1, cause);
+    for advice in refusal.split('`').filter_map(|part| part.strip_prefix("russet ")) {
+        lab.ok(advice);
+    }
+}
+
+#[test]
+fn a_conflicting_function_stops_the_restore_of_a_full_server() {
+    let lab = standalone();
+    load_library(&lab, 0, "shop", "price");
+    lab.ok("cluster backup @0 backup");
+    lab.call::<()>(0, "FUNCTION DELETE shop");
+    load_library(&lab, 0, "store", "PRICE");
+    load_library(&lab, 0, "blog", "post");
+    fill_up(&lab);
+    lab.fails(RESTORE, "already exists");
+    assert_eq!(lab.call::<u64>(0, "DBSIZE"), 2);
+    follow_advice(&lab, &format!("{RESTORE} --dry-run"), "already exists in the library store");
+    lab.ok(RESTORE);
+    assert_eq!(lab.call::<String>(0, "FCALL price 0"), "shop");
+
+    // Neither the library of the same name nor an unrelated one is a conflict.
+    fill_up(&lab);
+    assert!(!lab.ok(&format!("{RESTORE} --dry-run")).contains("warning"));
+    lab.call::<()>(0, OPERATOR);
+    expect(&mut lab.tool(&format!("{RESTORE} --user operator")), 0, "that needs +function|list");
+    assert_eq!(lab.call::<String>(0, "FCALL post 0"), "blog");
+    lab.call::<()>(0, "ACL SETUSER operator +function|list +acl|whoami +acl|dryrun");
+    assert!(!lab.ok(&format!("{RESTORE} --user operator --dry-run")).contains("warning"));
+}
+
+#[test]
+fn every_master_of_a_cluster_is_checked() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.fill(30, "value");
+    load_library(&lab, 0, "shop", "price");
+    lab.ok("cluster backup @0 backup");
+    for node in 0..3 {
+        lab.call::<()>(node, "ACL SETUSER default -flushall");
+        lab.fails(&format!("{RESTORE} --dry-run"), "flushall");
+        lab.call::<()>(node, "ACL SETUSER default +flushall");
+    }
+    load_library(&lab, 1, "store", "price");
+    load_library(&lab, 2, "store", "price");
+    follow_advice(&lab, RESTORE, "already exists in the library store");
+    assert_eq!(lab.key_count(), 30);
+    lab.ok(RESTORE);
+}
+
+#[test]
+fn a_disabled_or_denied_command_fails_the_dry_run() {
+    let mut lab = standalone();
+    load_library(&lab, 0, "shop", "price");
+    for line in ["FT.CREATE books SCHEMA title TEXT", "FT.ALIASADD novels books"] {
+        lab.call::<()>(0, line);
+    }
+    lab.ok("cluster backup @0 backup");
+    lab.start(1, RUSSET, "--cluster-enabled no --rename-command FLUSHALL hidden");
+    lab.ok("ping @1 --wait 60");
+    let dry_run = "cluster restore @1 backup --flush --dry-run";
+    lab.fails(dry_run, "the restore needs FLUSHALL");
+    // Either of ACL DRYRUN and COMMAND INFO suffices.
+    for rule in ["-acl", "-command"] {
+        lab.call::<()>(1, &format!("ACL SETUSER operator on nopass ~* +@all {rule}"));
+        lab.fails(&format!("{dry_run} --user operator"), "the restore needs FLUSHALL");
+    }
+    lab.ok("cluster restore @1 backup --yes");
+
+    for command in ["flushall", "function|load", "ft.create", "ft.aliasupdate"] {
+        lab.call::<()>(0, &format!("ACL SETUSER operator on nopass ~* +@all -{command}"));
+        lab.fails(&format!("{RESTORE} --user operator --dry-run"), "NOPERM");
+    }
+    assert!(!lab.call::<String>(0, "INFO commandstats").contains("flushall"));
+
+    lab.call::<()>(0, "ACL DELUSER operator");
+    lab.call::<()>(0, OPERATOR);
+    expect(&mut lab.tool(&format!("{RESTORE} --user operator")), 0, "not checked whether the user may run FLUSHALL");
+}
