@@ -28,7 +28,7 @@ pub struct S3Server {
     pub process: ServerProcess,
     /// The directory with `weed` and `rclone`.
     pub tools: PathBuf,
-    port: u16,
+    pub port: u16,
     dir: PathBuf,
 }
 
@@ -91,7 +91,7 @@ impl S3Server {
         bytes[middle] ^= 1;
         let file = self.dir.join("damaged");
         fs::write(&file, bytes).expect("the damaged copy");
-        self.rclone(&["copyto", "--ignore-times", &file.display().to_string(), object]);
+        self.rclone(&["copyto", "--ignore-times", "--ignore-checksum", &file.display().to_string(), object]);
     }
 
     /// Also writes an object, because the S3 port opens before the server can store any.

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::harness::{Lab, RUSSET, expect, wait_until};
+use super::kms_relay;
 use crate::s3::{ACCESS_KEY, BUCKET, S3Server, SECRET_KEY};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/helm/russet/files/bucket");
@@ -118,7 +119,7 @@ fn a_killed_upload_is_no_backup_until_the_next_run_completes_it() {
     wait_until(|| !site.s3.objects(BUCKET).is_empty());
     drop(upload);
     assert_eq!(site.s3.objects(BUCKET), [format!("shop/{name}/schedule.json")]);
-    expect(&mut site.script(&["list", REMOTE]), 1, "contains no complete backup");
+    expect(&mut site.script(&["list", REMOTE]), 1, "contains no complete backup\n");
     expect(&mut site.download(&name), 1, "is missing or incomplete");
 
     // Large files are uploaded in parts.
@@ -151,6 +152,43 @@ fn a_damaged_object_is_reported_and_kept_and_blocks_no_other_backup() {
 
     site.s3.rclone(&["deletefile", &object]);
     expect(&mut site.upload(), 0, &format!("Uploaded {damaged}"));
+}
+
+#[test]
+fn backups_are_uploaded_and_downloaded_although_etags_are_not_md5() {
+    let Some(site) = Site::start() else { return };
+    site.lab.call::<()>(0, "SETRANGE large 6000000 x");
+    let name = site.back_up("");
+    let endpoint = format!("endpoint=http://127.0.0.1:{}", kms_relay::listen(site.s3.port));
+    site.s3.rclone(&["config", "update", "offsite", &endpoint]);
+
+    // The shard's file is uploaded in parts. A retry would skip an object that rclone has rejected but not deleted.
+    expect(site.upload().env("RCLONE_S3_UPLOAD_CUTOFF", "5M").env("RCLONE_RETRIES", "1"), 0, "Uploaded");
+    assert_eq!(expect(&mut site.upload(), 0, ""), format!("{name} is already in {REMOTE}.\n"));
+
+    // rclone takes the ETag for a checksum only if the object was uploaded in one part.
+    let file = format!("{}/all/{name}/{SHARD_FILE}", site.lab.dir.display());
+    let object = format!("{REMOTE}/{name}/{SHARD_FILE}");
+    site.s3.rclone(&["copyto", "--ignore-times", "--ignore-checksum", &file, &object]);
+    site.assert_restorable(&name);
+
+    site.s3.damage(&object);
+    expect(&mut site.upload(), 1, &format!("{object} differs"));
+    expect(&mut site.script(&["download", REMOTE, &name, "damaged"]), 1, &format!("{SHARD_FILE}: FAILED"));
+}
+
+#[test]
+fn an_upload_reports_that_a_crypt_remote_allows_only_a_comparison_of_sizes() {
+    let Some(site) = Site::start() else { return };
+    let name = site.back_up("");
+    let options = ["password=secret", "filename_encryption=off", "directory_name_encryption=false"];
+    site.s3.rclone(&[&["config", "create", "vault", "crypt", &format!("remote={BUCKET}")], &options[..]].concat());
+    let upload = ["upload", "all", "vault:shop"];
+    expect(&mut site.script(&upload), 0, "Uploaded");
+
+    site.s3.damage(&format!("{REMOTE}/{name}/{SHARD_FILE}.bin"));
+    expect(&mut site.script(&upload), 0, "Only sizes were compared");
+    expect(&mut site.script(&["download", "vault:shop", &name, "copy"]), 1, "cannot download");
 }
 
 #[test]
@@ -215,6 +253,11 @@ fn bad_settings_and_unreachable_storage_fail_without_showing_credentials() {
     for remote in ["backups/shop", &format!("offsite,secret_access_key={SECRET_KEY}:backups")] {
         assert_fails(&mut site.script(&["upload", "all", remote]), "NAME:BUCKET/PREFIX");
     }
+
+    for mistyped in ["offsite:bakcups/shop", "offsite:backups/sohp"] {
+        assert_fails(&mut site.script(&["list", mistyped]), "may not exist");
+    }
+    assert_fails(&mut site.script(&["download", "offsite:bakcups/shop", "backup", "copy"]), "may not exist");
 
     let valid = fs::read_to_string(site.s3.config()).expect("the configuration");
     let file = site.lab.dir.join("rclone.conf");

@@ -12,6 +12,7 @@ mod compression;
 mod copy;
 pub mod harness;
 mod inspect;
+mod kms_relay;
 mod local;
 mod migrate;
 mod pinned;
