@@ -238,6 +238,41 @@ fn the_charts_zone_constraint_comes_beside_the_others() {
 }
 
 #[test]
+fn the_charts_servers_and_sentinels_are_confined_to_the_named_zones() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let affinities = |values: &str| -> Vec<Value> {
+        let text = stdout_of(&mut helm("template", values));
+        let lines = text.lines().filter_map(|line| line.trim_start().strip_prefix("affinity: "));
+        lines.map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    };
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let requiring = |terms: Value| json!({ "nodeAffinity": { required: { "nodeSelectorTerms": terms } } });
+    let in_zones = json!({ "key": "topology.kubernetes.io/zone", "operator": "In", "values": ["a", "b", "c"] });
+    let confined = requiring(json!([{ "matchExpressions": [in_zones] }]));
+    let group = "mode=sentinel,zones.enabled=true,zones.names={a,b,c}";
+    assert_eq!(affinities(&format!("{group},sentinel.affinity=null")), [confined.clone(), confined.clone()]);
+    for unconfined in ["zones.names=null", "zones.enabled=false"] {
+        assert_eq!(affinities(&format!("{group},{unconfined}")), [json!({}), json!({})], "{unconfined}");
+    }
+
+    // Each of the user's terms is narrowed. The backup's volume may be in any zone, so its Job is not confined.
+    let terms = format!("affinity.nodeAffinity.{required}.nodeSelectorTerms");
+    let own = format!("{terms}[0].matchExpressions[0].key=disk,{terms}[1].matchFields[0].key=name");
+    let disk = json!({ "key": "disk" });
+    let name = json!({ "key": "name" });
+    let job = requiring(json!([{ "matchExpressions": [disk] }, { "matchFields": [name] }]));
+    let mut servers = requiring(json!([
+        { "matchExpressions": [disk, in_zones] },
+        { "matchExpressions": [in_zones], "matchFields": [name] },
+    ]));
+    servers["podAntiAffinity"] = json!({ "other": "kept" });
+    let values = format!("{group},{own},affinity.podAntiAffinity.other=kept,backup.enabled=true");
+    assert_eq!(affinities(&values), [confined, servers, job]);
+}
+
+#[test]
 fn the_charts_notes_name_the_value_for_zones() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
@@ -281,13 +316,14 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
         "proxy.service.type=Open",
         "mode=standalone,zones.enabled=true",
         "zones.whenUnsatisfiable=Never",
+        "zones.names=a",
     ] {
         assert!(!helm("template", invalid).output().expect("helm runs").status.success(), "{invalid}");
     }
     let dir = private_dir("helm");
     let variants = [
         "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b,\
-         zones.enabled=true",
+         zones.enabled=true,zones.names={a,b,c}",
         "mode=sentinel,auth.users.a.password=b,auth.users.a.rules=+get,commonAnnotations.a=b,priorityClassName=high",
         "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1,backup.enabled=true",
         // The nulls are absent after `helm upgrade --reuse-values`.

@@ -40,6 +40,9 @@ zones:
   # Spread servers and sentinels over the machines' topology.kubernetes.io/zone, and make each server report its zone.
   # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Zones" in docs/helm.md.
   enabled: false
+  # The zones that servers and sentinels may use, such as [eu-west-1a, eu-west-1b, eu-west-1c]. Without this list, one
+  # machine in a further zone can leave every restarted pod pending. A change causes a rolling restart.
+  names: []
   # DoNotSchedule leaves a pod pending if it would make the zones uneven. ScheduleAnyway only prefers even zones.
   whenUnsatisfiable: DoNotSchedule
 

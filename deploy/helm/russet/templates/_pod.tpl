@@ -139,7 +139,7 @@ template:
       {{- mergeOverwrite $scrape ($values.podAnnotations | default dict) | toYaml | nindent 6 }}
   spec:
     terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 600 | int }}
-    affinity: {{ toJson .affinity }}
+    affinity: {{ include "russet.affinity" . }}
     topologySpreadConstraints:
       {{- range include "russet.spreadConstraints" .root | fromJsonArray }}
       - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" (fromYaml $.selector))) | toJson }}

@@ -29,6 +29,29 @@ true
 {{ toJson $constraints }}
 {{- end }}
 
+{{/*
+A StatefulSet's affinity as JSON. Takes `root` and the user's `affinity`. The scheduler counts only the zones that a
+pod's node affinity admits. Any other zone with a machine would count as empty, and keep restarted pods pending.
+*/}}
+{{- define "russet.affinity" -}}
+{{- $affinity := .affinity -}}
+{{- $names := (.root.Values.zones).names -}}
+{{- if and (include "russet.hasZones" .root) $names -}}
+  {{- $affinity = deepCopy ($affinity | default dict) -}}
+  {{- $inZones := dict "key" "topology.kubernetes.io/zone" "operator" "In" "values" $names -}}
+  {{- $nodeAffinity := $affinity.nodeAffinity | default dict -}}
+  {{- $required := $nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution | default dict -}}
+  {{- $terms := $required.nodeSelectorTerms | default (list dict) -}}
+  {{- /* A machine needs to match only one term, so each term gets the requirement. */ -}}
+  {{- range $terms -}}
+    {{- $_ := set . "matchExpressions" (append (.matchExpressions | default list) $inZones) -}}
+  {{- end -}}
+  {{- $_ := set $nodeAffinity "requiredDuringSchedulingIgnoredDuringExecution" (dict "nodeSelectorTerms" $terms) -}}
+  {{- $_ := set $affinity "nodeAffinity" $nodeAffinity -}}
+{{- end -}}
+{{ toJson $affinity }}
+{{- end }}
+
 {{/* The first words of a server's command. The script is inline, because a rollback replaces the ConfigMap before the pods. */}}
 {{- define "russet.withZone" -}}
 - sh
