@@ -130,7 +130,7 @@ backup:
     remote: ""
     # A Secret whose key rclone.conf defines that remote, with its credentials.
     existingSecret: ""
-    image: docker.io/rclone/rclone:1.73.3
+    image: docker.io/rclone/rclone:1.75.2
     # Replaces 100m of CPU and 512Mi of memory.
     resources: {}
 

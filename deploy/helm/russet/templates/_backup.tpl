@@ -48,7 +48,7 @@
 {{- $upload := .Values.backup.upload -}}
 {{- $remote := required "backup.upload.enabled requires backup.upload.remote" $upload.remote | trimSuffix "/" -}}
 - name: transfer
-  image: {{ $upload.image | default "docker.io/rclone/rclone:1.73.3" | quote }}
+  image: {{ $upload.image | default "docker.io/rclone/rclone:1.75.2" | quote }}
   imagePullPolicy: {{ .Values.image.pullPolicy }}
   {{- include "russet.securityContext" . | nindent 2 }}
   volumeMounts:
