@@ -1,5 +1,9 @@
 //! The backup format: RDB files and `manifest.json`, which is written last. The manifest assigns every slot to exactly one
 //! file. A file's keys in other slots are not part of the backup.
+//!
+//! Line breaks and key order are part of the format, because `deploy/helm/russet/files/bucket` parses the manifest with
+//! awk and sed. It expects each field on a line of its own, a file's `name` before its `sha256`, and `}` as the last
+//! line. It takes every `bytes` and `keys` for a file's. The script reads `schedule.json` by lines too.
 
 use std::fmt;
 use std::fs::{self, File};
