@@ -167,7 +167,7 @@ pub(super) fn server_user(users: &Fields, name: &str) -> Option<User> {
 }
 
 /// May the user run a command such as `memory|usage` with this key, in database 0?
-pub(crate) fn may_use_key(user: &User, command: &str, key: &str, access: Access) -> bool {
+pub(super) fn may_use_key(user: &User, command: &str, key: &str, access: Access) -> bool {
     let Some(number) = CATALOG.find(command.as_bytes()) else { return false };
     let request = Request {
         command: number,

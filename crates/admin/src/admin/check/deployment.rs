@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::Severity::{Notice, Warning};
-use super::restore::check_restore;
+use super::restore::check_restore_unless_denied;
 use super::sentinel::{SentinelConfig, check_group};
 use super::stalls::check_stalls;
 use super::write_probe::probe_writes;
@@ -139,7 +139,7 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
         checker.add(Warning, loss_code(*domain), message, "Run replicas and sentinels, as docs/sentinel.md describes.");
     }
     let mut findings = checker.findings;
-    findings.extend(check_restore(client, &survey, Permissions::ALL).await);
+    findings.extend(check_restore_unless_denied(client, &survey, &results).await);
     findings.extend(check_stalls(client, &survey).await);
     Ok(Report { findings, node_count: survey.nodes.len(), ..Report::default() })
 }
@@ -197,7 +197,6 @@ async fn survey_and_check(
     let server = if request.is_seed_a_sentinel() { None } else { Some(request.seed) };
     let group = Group::survey(clients, name, seeds.to_vec(), server, trusted).await;
     let mut findings = check_group(clients, &group, request.sentinel_configs.get(name), request.survive).await;
-    findings.extend(check_restore(clients.servers, &group.servers, Permissions::ALL).await);
     findings.extend(check_stalls(clients.servers, &group.servers).await);
     (group, findings)
 }

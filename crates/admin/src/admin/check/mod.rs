@@ -32,7 +32,7 @@ use Severity::{Notice, Warning};
 pub use deployment::{Report, Request};
 pub use finding::{CODES, DEPLOYMENT_CODES, Finding, Severity};
 pub use restore::RESTORE_MARKER;
-pub(crate) use restore::is_restore_incomplete;
+pub(crate) use restore::{is_restore_incomplete, may_read_restore_marker};
 pub use sentinel::SentinelConfig;
 pub(crate) use this_node::{check_sentinel, check_server};
 use write_probe::probe_writes;

@@ -1,9 +1,12 @@
 //! Detects a restore that is running or was interrupted.
 
 use super::Severity::{Notice, Warning};
+use super::own_user::own_user;
 use super::{Checker, Finding, Permissions, not_permitted};
+use crate::acl::{Access, User};
 use crate::admin::client::Client;
 use crate::admin::connection::FrameExt;
+use crate::admin::settings::{Settings, may_use_key};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result};
 use crate::base::slot::Slot;
@@ -17,6 +20,26 @@ pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> R
         Some(owner) if owner.is_cluster_up() => has_marker(client, owner).await,
         _ => Ok(false),
     }
+}
+
+/// Like `check_restore`, but sends no request that the user is known to lack the permission for. `settings` has the
+/// result for each reachable node of the survey, in their order.
+pub(super) async fn check_restore_unless_denied(
+    client: &Client,
+    survey: &Survey,
+    settings: &[Result<Settings<'_>>],
+) -> Vec<Finding> {
+    let mut permissions = Permissions::ALL;
+    if let Some((master, settings)) = survey.reachable().zip(settings).find(|(node, _)| node.member.is_master())
+        && let Ok(Some(user)) = own_user(client, master, settings).await
+    {
+        permissions.may_read_restore_marker = may_read_restore_marker(&user);
+    }
+    check_restore(client, survey, permissions).await
+}
+
+pub(crate) fn may_read_restore_marker(user: &User) -> bool {
+    may_use_key(user, "memory|usage", RESTORE_MARKER, Access { reads: true, writes: false })
 }
 
 /// The check outside a cluster. A replica is asked if the survey has no master, as in a replica's console.

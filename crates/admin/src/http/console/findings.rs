@@ -2,8 +2,10 @@
 
 use super::sessions::Session;
 use super::survey;
-use crate::acl::{Access, User};
-use crate::admin::check::{Finding, Permissions, RESTORE_MARKER, check_permitted, check_sentinel, check_server};
+use crate::acl::User;
+use crate::admin::check::{
+    Finding, Permissions, check_permitted, check_sentinel, check_server, may_read_restore_marker,
+};
 use crate::admin::settings::missing_rules;
 use crate::http::message::Result;
 use crate::http::state::State;
@@ -20,10 +22,8 @@ pub(super) async fn findings(state: &State, session: &Session, user: &User) -> R
 
 /// Every open page polls the findings, so denied commands would fill ACL LOG and the audit log.
 fn permissions(user: &User) -> Permissions {
-    let read = Access { reads: true, writes: false };
-    let has_key = user.all_selectors().any(|selector| selector.allows_key(RESTORE_MARKER.as_bytes(), read));
     Permissions {
         may_read_settings: missing_rules(user, &["config|get", "acl|list"]).is_none(),
-        may_read_restore_marker: has_key && missing_rules(user, &["memory|usage"]).is_none(),
+        may_read_restore_marker: may_read_restore_marker(user),
     }
 }

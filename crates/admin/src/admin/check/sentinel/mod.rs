@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use futures_util::future::{join, join_all};
 
 use super::Severity::{Notice, Warning};
+use super::restore::check_restore_unless_denied;
 use super::write_probe::probe_writes;
 use super::{Checker, Finding};
 use crate::admin::group::{Clients, Group, Sentinel};
@@ -66,6 +67,7 @@ pub(super) async fn check_group(
     checker.sentinel_certificates(&sentinels.reachable, &settings);
     checker.placement(group, &settings, survive);
     checker.probed_writes(&probe_writes(clients.servers, servers, &results).await);
+    checker.findings.extend(check_restore_unless_denied(clients.servers, servers, &results).await);
     checker.findings
 }
 
