@@ -39,6 +39,9 @@ fn the_write_changes_nothing_and_is_sent_only_by_a_user_that_may_send_it() {
     for_each_product(|program| {
         let mut lab = Lab::new();
         start_server(&mut lab, 0, program, "--appendonly yes");
+        let traces =
+            || ["rdb_changes_since_last_save", "aof_current_size", "keyspace_misses"].map(|name| field(&lab, 0, name));
+        let traces_before = traces();
         let reader = "on >look +info +config|get +acl|list +slowlog|get +pubsub|numsub %R~*";
         let arguments = "@0 --user monitor -a look";
         let mut report = serde_json::Value::Null;
@@ -54,9 +57,7 @@ fn the_write_changes_nothing_and_is_sent_only_by_a_user_that_may_send_it() {
         assert!(!lab.ok(&format!("check {arguments}")).contains("no write was tested"));
         assert!(field(&lab, 0, "cmdstat_set").starts_with("calls=1,"));
         assert_eq!(lab.call::<Vec<redis::Value>>(0, "ACL LOG"), []);
-        for name in ["rdb_changes_since_last_save", "aof_current_size", "keyspace_misses"] {
-            assert_eq!(field(&lab, 0, name), "0", "{name}");
-        }
+        assert_eq!(traces(), traces_before);
     });
 }
 
