@@ -1,6 +1,7 @@
 //! `russet check` against real servers, Sentinel groups and clusters.
 
 mod group;
+mod links;
 mod remedies;
 mod sentinel;
 mod sentinel_views;

@@ -35,11 +35,8 @@ fn cluster_in_zones(layout: &str, options: &str) -> Lab {
     lab
 }
 
-#[test]
-fn without_a_majority_of_masters_the_remedy_is_a_takeover() {
-    let mut lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000");
-    lab.fill(30, "value");
-    await_ok(&lab, "@0", 6);
+/// Kills nodes 1 and 2 at the same moment, and waits until node 4 has noticed that.
+fn lose_majority(lab: &mut Lab) {
     for master in [1, 2] {
         lab.signal(master, Signal::STOP);
     }
@@ -47,6 +44,65 @@ fn without_a_majority_of_masters_the_remedy_is_a_takeover() {
         lab.stop(master, Signal::KILL);
     }
     wait_until(|| lab.call::<String>(4, "CLUSTER INFO").contains("cluster_state:fail"));
+}
+
+#[test]
+fn the_takeover_is_advised_for_the_replica_with_the_shards_data() {
+    let mut lab = Lab::cluster(3, 1, &format!("{NO_MIGRATION} --cluster-node-timeout 2000"));
+    lab.fill(30, "value");
+    // Node 3 gets the highest offset in the first shard, and then joins the second one without a sync.
+    lab.call::<()>(0, &format!("SET {{b}} {}", "x".repeat(100_000)));
+    wait_until(|| lab.call::<u64>(3, "DBSIZE") == lab.call::<u64>(0, "DBSIZE"));
+    await_ok(&lab, "@0", 6);
+    lab.call::<()>(1, "CONFIG SET repl-diskless-sync-delay 600");
+    lab.call::<()>(3, &format!("CLUSTER REPLICATE {}", id(&lab, 1)));
+    lose_majority(&mut lab);
+    let advice = |lab: &Lab| remedy(&await_finding(lab, "@0", "critical unreachable", ":@1"), "unreachable").to_owned();
+    assert_eq!(command_in(&advice(&lab)), format!("cli 127.0.0.1:{} CLUSTER FAILOVER TAKEOVER", lab.port(4)));
+    assert!(!advice(&lab).contains("EMPTY"));
+    lab.stop(4, Signal::KILL);
+    assert!(advice(&lab).contains("may EMPTY the shard"));
+}
+
+#[test]
+fn with_synchronous_replication_the_remedies_replace_each_lost_master() {
+    let mut lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000 --sync-replication yes");
+    await_ok(&lab, "@0", 6);
+    lab.fill(30, "value");
+    lose_majority(&mut lab);
+    wait_until(|| lab.call::<String>(4, "INFO").contains("sync_replication_member:0"));
+    cure(&lab, "@0", "critical unreachable", ":@1");
+    wait_until(|| {
+        let output = lab.tool("check @0 --json").output().expect("the tool runs");
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+        let findings = report["findings"].as_array().expect("findings");
+        let lost =
+            findings.iter().find(|finding| finding["code"] == "unreachable" && finding["severity"] == "critical");
+        if let Some(lost) = lost {
+            // An election may complete first, so the command may fail.
+            let _ = lab.tool(&command_in(lost["remedy"].as_str().expect("a remedy"))).output();
+        }
+        report["state"] != "critical"
+    });
+    assert_eq!(lab.key_count(), 30);
+}
+
+#[test]
+fn settings_that_make_an_idle_masters_replica_ineligible_have_a_remedy() {
+    let lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000");
+    lab.call::<()>(0, "CONFIG SET repl-ping-replica-period 20");
+    await_ok(&lab, "@0", 6);
+    lab.call::<()>(0, "CONFIG SET repl-ping-replica-period 50");
+    cure(&lab, "@0", "warning no-failover", ":@3 considers its data outdated");
+    await_ok(&lab, "@0", 6);
+}
+
+#[test]
+fn without_a_majority_of_masters_the_remedy_is_a_takeover() {
+    let mut lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000");
+    lab.fill(30, "value");
+    await_ok(&lab, "@0", 6);
+    lose_majority(&mut lab);
     lab.fails("cluster failover @4 --force --yes", "CLUSTER FAILOVER TAKEOVER");
     let report = await_finding(&lab, "@0", "critical unreachable", ":@1");
     assert!(!report.to_string().contains("--force"), "{report}");

@@ -14,6 +14,7 @@ pub mod peer_access;
 pub mod placement;
 pub mod settings;
 pub mod status;
+pub mod successor;
 pub mod survey;
 pub mod survival;
 pub mod topology;

@@ -45,6 +45,7 @@ const OTHER_DIRECTIVES: &[&str] = &[
     "cluster-manual-failover-timeout",
     "cluster-preferred-endpoint-type",
     "cluster-replica-no-failover",
+    "cluster-replica-validity-factor",
     "databases",
     "maxclients",
     "port",

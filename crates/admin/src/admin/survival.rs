@@ -2,8 +2,6 @@
 
 use serde::Serialize;
 
-use super::ErrorKind;
-use super::address::Address;
 use super::placement::{Domain, Layout, Outage, Server, Shard};
 use super::survey::{Node, Survey};
 
@@ -64,24 +62,7 @@ impl Survival {
     }
 }
 
-/// What to do about a lost master if `Survey::lacks_majority`.
-pub fn takeover_advice(replica: &Address) -> String {
-    format!(
-        "Restart the master: without a majority of the masters, no replica can be elected. If it is lost for good, \
-         make sure that it stays stopped, and run `russet cli {replica} CLUSTER FAILOVER TAKEOVER`. That loses the \
-         writes that the replica lacks. If the master still runs behind a partition, the writes of one side are lost too."
-    )
-}
-
 impl Survey {
-    /// Are too few masters running for an election? A master that replies with an error is running.
-    pub fn lacks_majority(&self) -> bool {
-        let is_running = |node: &&Node| {
-            node.error.as_ref().is_none_or(|error| matches!(error.kind, ErrorKind::Denied | ErrorKind::Reply))
-        };
-        2 * self.owners().filter(is_running).count() <= self.owners().count()
-    }
-
     /// The current layout, in which only replicas that are in sync are candidates.
     pub fn layout(&self) -> Layout<'_> {
         self.layout_with(|replica| replica.is_link_up() && !self.is_outside_in_sync_set(replica))

@@ -1,11 +1,15 @@
 //! Checks a cluster's slots, membership and shards.
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Checker, list, loss_code, old_files};
+use super::{Checker, WRONG_ADDRESS_HINT, list, loss_code, old_files};
 use crate::admin::placement::Domain;
+use crate::admin::successor::{best_successor, takeover_advice, unsynced_warning};
 use crate::admin::survey::Node;
-use crate::admin::survival::{Survival, Verdict, takeover_advice};
+use crate::admin::survival::{Survival, Verdict};
 use crate::admin::topology::abbreviate;
+
+/// A ping that is unanswered for this long shows a broken link.
+const PING_AGE_MS_MAX: u64 = 3000;
 
 impl Checker<'_> {
     pub(super) fn cluster(&mut self) {
@@ -49,7 +53,7 @@ impl Checker<'_> {
         if let Some(error) = &node.error {
             let remedy = match impact {
                 Critical => self.remedy_for_unreachable_master(node),
-                _ => self.remedy_for_unreachable_node(),
+                _ => format!("{} {WRONG_ADDRESS_HINT}", self.remedy_for_unreachable_node()),
             };
             return self.add(impact, "unreachable", error.to_string(), &remedy);
         }
@@ -84,21 +88,18 @@ impl Checker<'_> {
 
     fn remedy_for_unreachable_master(&self, master: &Node) -> String {
         let survey = self.survey;
-        let replicas: Vec<&Node> = survey.replicas_of(master).filter(|replica| replica.error.is_none()).collect();
-        if replicas.is_empty() {
+        let Some(successor) = best_successor(survey.replicas_of(master).filter(|replica| replica.error.is_none()))
+        else {
             return "Restart the master unless it is only busy: it has no reachable replica. If the shard is lost for \
-                    good, run `russet cluster fix ADDR --forget-lost-shards`."
-                .to_owned();
-        }
-        let in_sync = replicas.into_iter().filter(|replica| !survey.is_outside_in_sync_set(replica));
-        let Some(successor) = in_sync.max_by_key(|replica| replica.info.number("slave_repl_offset")) else {
-            return "Restart the master: no in-sync replica is reachable. If it is lost, see docs/durability.md."
+                    good, replace any other lost master first, and run `russet cluster fix ADDR --forget-lost-shards`."
                 .to_owned();
         };
-        if survey.lacks_majority() {
-            return takeover_advice(&successor.address);
+        if let Some(obstacle) = survey.election_obstacle(successor) {
+            return takeover_advice(obstacle, successor);
         }
-        format!("Restart the master. If it is lost, run `russet cluster failover {} --force`.", successor.address)
+        let caution = unsynced_warning(successor).map(|warning| warning + " ").unwrap_or_default();
+        let command = format!("russet cluster failover {} --force", successor.address);
+        format!("Restart the master. {caution}If the master is lost, run `{command}`.")
     }
 
     /// Warns unless the cluster is known to survive the loss of any one host or zone.
@@ -135,6 +136,13 @@ impl Checker<'_> {
                 format!("{address} replies, but is considered failed by {}", list(&observers)),
                 remedy,
             );
+            return;
+        }
+        // A node whose own pings arrive is not suspected, although it may get no votes or no requests for them.
+        let observers: Vec<&Node> = survey.reachable().filter(|observer| awaits_pong(observer, node)).collect();
+        if !observers.is_empty() {
+            let message = format!("{address} replies, but does not answer the bus pings of {}", list(&observers));
+            self.add(Warning, "suspected", message, &format!("{remedy} Also check cluster-announce-bus-port."));
         }
     }
 
@@ -168,4 +176,10 @@ impl Checker<'_> {
             self.add(Notice, "single-host", message, &move_replicas);
         }
     }
+}
+
+fn awaits_pong(observer: &Node, node: &Node) -> bool {
+    let Some(seen) = observer.view.iter().find(|seen| seen.id == node.id()) else { return false };
+    let now_ms = observer.info.number("server_time_usec") / 1000;
+    seen.ping_sent_ms > 0 && now_ms.saturating_sub(seen.ping_sent_ms) > PING_AGE_MS_MAX
 }

@@ -134,6 +134,10 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     checker.servers(&settings);
     checker.reconnections(&settings);
     checker.probed_writes(&probe_writes(client, &survey, &results).await);
+    if is_proxy_port(request).await {
+        let message = format!("{} is the proxy port of a cluster, whose nodes were not checked", request.seed);
+        checker.add(Notice, "not-checked", message, "Repeat the check with the ordinary port of a node.");
+    }
     for domain in request.survive {
         let message = format!("without sentinels, nothing replaces the master after the loss of its {}", domain.noun());
         checker.add(Warning, loss_code(*domain), message, "Run replicas and sentinels, as docs/sentinel.md describes.");
@@ -142,6 +146,12 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     findings.extend(check_restore_unless_denied(client, &survey, &results).await);
     findings.extend(check_stalls(client, &survey).await);
     Ok(Report { findings, node_count: survey.nodes.len(), ..Report::default() })
+}
+
+/// Only for a seed that presents itself as a single server. On a proxy port, the check itself counts as a proxy client.
+async fn is_proxy_port(request: &Request<'_>) -> bool {
+    let info = request.clients.servers.fields(request.seed, &["INFO", "proxy"]).await;
+    info.is_ok_and(|info| info.number("proxy_clients") > 0)
 }
 
 /// Checks each master name, starting from the given addresses of its sentinels. See `Group::survey` for `trusted`.

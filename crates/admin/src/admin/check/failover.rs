@@ -27,7 +27,7 @@ impl Checker<'_> {
         }
         for settings in all {
             self.promotion(settings);
-            self.replication_timeout(settings);
+            self.replication_timeout(settings, all);
             self.certificates(&settings.node.address.to_string(), &settings.certificates);
         }
     }
@@ -79,13 +79,27 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn replication_timeout(&mut self, Settings { node, config, .. }: &Settings<'_>) {
+    /// An idle master pings at its own period. The replica's period counts too, because it may become the master.
+    pub(super) fn replication_timeout(&mut self, Settings { node, config, .. }: &Settings<'_>, all: &[&Settings<'_>]) {
+        if node.member.is_master() {
+            return;
+        }
         let address = &node.address;
-        if !node.member.is_master()
-            && (1..=config.number("repl-ping-replica-period")).contains(&config.number("repl-timeout"))
-        {
+        let own_period = config.number("repl-ping-replica-period");
+        let master = all.iter().find(|other| node.member.master_id.as_deref() == Some(other.node.id()));
+        let master_period = master.map_or(0, |master| master.config.number("repl-ping-replica-period"));
+        if (1..=own_period.max(master_period)).contains(&config.number("repl-timeout")) {
             let message = format!("replica {address} disconnects whenever its master is idle");
             self.add(Warning, "no-failover", message, "Raise repl-timeout above repl-ping-replica-period.");
+        }
+        // Russet measures the age of a replica's data from the master's last ping.
+        let validity_ms =
+            config.number("cluster-node-timeout").saturating_mul(config.number("cluster-replica-validity-factor"));
+        let excess_ms = master_period.saturating_sub(own_period).saturating_mul(1000);
+        if self.is_cluster && node.product().0 == "Russet" && validity_ms > 0 && excess_ms >= validity_ms {
+            let message = format!("replica {address} considers its data outdated whenever its master is idle");
+            let remedy = self.set_config_remedy("repl-ping-replica-period", &own_period.to_string());
+            self.add(Warning, "no-failover", message, &remedy);
         }
     }
 

@@ -6,6 +6,8 @@ use super::Severity::{self, Notice, Warning};
 use super::{Checker, LAG_BYTES_MAX, old_files};
 use crate::admin::survey::Node;
 
+const SILENCE_SECONDS_MAX: u64 = 5;
+
 impl Checker<'_> {
     /// Checks a reachable node's replication and persistence. `impact` is the severity if the node cannot serve.
     pub(super) fn health(&mut self, node: &Node, impact: Severity) {
@@ -27,7 +29,7 @@ impl Checker<'_> {
                 Warning,
                 "replica-down",
                 message,
-                "Read its log; check masterauth, tls-replication and free disk space.",
+                "Read its log; check the network, masterauth, tls-replication and free disk space.",
             );
         } else if let Some(lag @ LAG_BYTES_MAX..) = survey.lag_bytes(node) {
             let message = format!("replica {address} is {} MiB behind its master", lag >> 20);
@@ -39,6 +41,8 @@ impl Checker<'_> {
             );
         }
         self.divergence(node);
+        self.deleted_keys(node);
+        self.silent_replicas(node);
         self.lockouts(node);
         self.compression(node);
         self.sync_replication(node, impact);
@@ -63,6 +67,35 @@ impl Checker<'_> {
             node.address
         );
         self.add(Warning, "replica-diverged", message, &remedy);
+    }
+
+    /// Keys with a TTL are left out, because the servers delete them at different times.
+    fn deleted_keys(&mut self, replica: &Node) {
+        let is_writable = replica.info.text("slave_read_only") == "0";
+        let Some(master) = self.survey.master_of(replica).filter(|_| is_writable) else { return };
+        let is_current = master.info.text("master_repl_offset") == replica.info.text("slave_repl_offset");
+        let persistent_keys =
+            |node: &Node| node.info.key_count().saturating_sub(node.info.evictable_keys("volatile", ""));
+        let missing = persistent_keys(master).saturating_sub(persistent_keys(replica));
+        if is_current && replica.is_link_up() && missing > 0 {
+            let message = format!("the writable replica {} lacks {missing} of its master's keys", replica.address);
+            let remedy = "Set replica-read-only yes, and restart it without its RDB file and AOF, for a full sync.";
+            self.add(Warning, "replica-diverged", message, remedy);
+        }
+    }
+
+    /// A link that loses all packets counts as up until `repl-timeout`, but its replica acknowledges every second.
+    fn silent_replicas(&mut self, master: &Node) {
+        for line in (0..).map_while(|index| master.info.0.get(&format!("slave{index}"))) {
+            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)).unwrap_or_default();
+            let silent_seconds: u64 = field("lag=").parse().unwrap_or(0);
+            // A backup tool has no port.
+            if field("state=") == "online" && field("port=") != "0" && silent_seconds >= SILENCE_SECONDS_MAX {
+                let replica = format!("{}:{}", field("ip="), field("port="));
+                let message = format!("replica {replica} has not answered {} for {silent_seconds} s", master.address);
+                self.add(Warning, "replica-lag", message, "Check the network between them, and whether it is blocked.");
+            }
+        }
     }
 
     fn compression(&mut self, node: &Node) {

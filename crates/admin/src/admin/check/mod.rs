@@ -7,6 +7,7 @@ mod deployment;
 mod failover;
 mod finding;
 mod health;
+mod hostnames;
 mod lockouts;
 mod old_files;
 mod own_user;
@@ -40,6 +41,9 @@ use write_probe::probe_writes;
 /// A replica that is this far behind its master does not count as in sync.
 pub const LAG_BYTES_MAX: u64 = 16 << 20;
 
+/// Ends the remedy for an unreachable node that the others do not depend on.
+const WRONG_ADDRESS_HINT: &str = "If it is running, check the network, and the address that it announces.";
+
 /// The queries that a check may send. The rest is reported as `not-checked`, without a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Permissions {
@@ -57,6 +61,7 @@ async fn check_cluster(client: &Client, survey: &Survey, survive: &[Domain]) -> 
     let mut checker = inspect_cluster(client, survey, &results, Permissions::ALL).await;
     checker.probed_writes(&probe_writes(client, survey, &results).await);
     let settings = Vec::from_iter(results.iter().flatten());
+    checker.findings.extend(hostnames::check_hostnames(client, survey, &settings).await);
     for &domain in survive {
         checker.survival(domain);
         checker.required_replicas(&settings, domain, &|node| domain.of(&node.server()).to_owned());

@@ -22,7 +22,7 @@ pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> R
     }
 }
 
-/// Like `check_restore`, but sends no request that the user is known to lack the permission for. `settings` has the
+/// Like `check_restore`, but only if ACL LIST shows that the user has the permission. `settings` has the
 /// result for each reachable node of the survey, in their order.
 pub(super) async fn check_restore_unless_denied(
     client: &Client,
@@ -31,9 +31,9 @@ pub(super) async fn check_restore_unless_denied(
 ) -> Vec<Finding> {
     let mut permissions = Permissions::ALL;
     if let Some((master, settings)) = survey.reachable().zip(settings).find(|(node, _)| node.member.is_master())
-        && let Ok(Some(user)) = own_user(client, master, settings).await
+        && let Ok(user) = own_user(client, master, settings).await
     {
-        permissions.may_read_restore_marker = may_read_restore_marker(&user);
+        permissions.may_read_restore_marker = user.is_some_and(|user| may_read_restore_marker(&user));
     }
     check_restore(client, survey, permissions).await
 }

@@ -1,7 +1,7 @@
 //! Checks a master and its replicas outside a cluster, with or without sentinels.
 
-use super::Checker;
 use super::Severity::{Critical, Warning};
+use super::{Checker, WRONG_ADDRESS_HINT};
 use crate::admin::ErrorKind;
 use crate::admin::group::listed_replicas;
 use crate::admin::peer_access::{Purpose, obstacle};
@@ -16,7 +16,7 @@ impl Checker<'_> {
         self.versions();
         self.writes(all);
         for settings in all {
-            self.replication_timeout(settings);
+            self.replication_timeout(settings, all);
             self.certificates(&settings.node.address.to_string(), &settings.certificates);
             self.databases(settings, all);
         }
@@ -70,11 +70,14 @@ impl Checker<'_> {
                 let remedy = if is_master {
                     "Check whether it is only busy, or unreachable only from here. If it is down and has replicas, let \
                      one be promoted before you restart it."
+                        .to_owned()
                 } else {
-                    "Restart the replica. If it was removed, run SENTINEL RESET on any sentinels, one at a time and \
-                     only while the master is up."
+                    format!(
+                        "Restart the replica. If it was removed, run SENTINEL RESET on any sentinels, one at a time and \
+                     only while the master is up. {WRONG_ADDRESS_HINT}"
+                    )
                 };
-                self.add(impact, "unreachable", format!("{role}: {error}"), remedy);
+                self.add(impact, "unreachable", format!("{role}: {error}"), &remedy);
             }
             None if is_master && !reports_master => {
                 let message = format!("{address} should be the master, but is a replica");

@@ -84,6 +84,9 @@ impl Checker<'_> {
         let remedy = if master.info.text("master_failover_state") == "waiting-for-sync" {
             message += ": a FAILOVER waits for a replica";
             format!("Let the replica catch up, or run `russet cli {address} FAILOVER ABORT`.")
+        } else if master.info.0.contains_key("shutdown_in_milliseconds") {
+            message += ": a shutdown waits for its replicas";
+            format!("Wait for shutdown-timeout, or run `russet cli {address} SHUTDOWN ABORT`.")
         } else {
             format!("Read its log. If CLIENT PAUSE is the cause, run `russet cli {address} CLIENT UNPAUSE`.")
         };

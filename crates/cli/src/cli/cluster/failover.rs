@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::join;
+use crate::admin::successor::{best_successor, takeover_advice, unsynced_warning};
 use crate::admin::survey::{Node, Survey};
-use crate::admin::survival::takeover_advice;
 use crate::admin::topology::View;
 use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::endpoint::Endpoint;
@@ -58,6 +58,13 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let Some(master) = survey.master_of(replica).filter(|master| !master.member.slots.is_empty()) else {
         bail!("the master of {} owns no slots", replica.address);
     };
+    // A replica that sees the cluster up may reach masters that this tool does not.
+    let is_master_lost = master.error.is_some() && !replica.is_cluster_up();
+    if is_master_lost && let Some(obstacle) = survey.election_obstacle(replica) {
+        let successor =
+            best_successor(survey.replicas_of(master).filter(|node| node.error.is_none())).unwrap_or(replica);
+        bail!("{} cannot replace {}\n{}", replica.address, master.address, takeover_advice(obstacle, successor));
+    }
     if survey.is_outside_in_sync_set(replica) {
         bail!(
             "{} is outside the in-sync set, and may lack acknowledged writes; see docs/durability.md",
@@ -67,19 +74,16 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut plan = vec![describe(replica, master)];
     let mut command = vec!["CLUSTER", "FAILOVER"];
     if master.error.is_some() || !replica.is_link_up() {
-        if master.error.is_some() && survey.lacks_majority() && !replica.is_cluster_up() {
-            bail!("{} cannot replace {}\n{}", replica.address, master.address, takeover_advice(&replica.address));
-        }
         if !arguments.force {
             bail!(
                 "{} is not in sync with a reachable master; --force promotes it anyway, and may lose writes",
                 replica.address
             );
         }
-        plan.push(format!(
-            "warning: writes that it has not received are lost; its key count is {}",
-            replica.info.key_count()
-        ));
+        let loss = unsynced_warning(replica).unwrap_or_else(|| {
+            format!("writes that it has not received are lost; its key count is {}", replica.info.key_count())
+        });
+        plan.push(format!("warning: {loss}"));
         command.push("FORCE");
     }
     if let Some(reference) = [master].into_iter().chain(survey.owners()).find(|node| node.error.is_none()) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::admin::client::Client;
+use crate::admin::successor::best_successor;
 use crate::admin::survey::Node;
 use crate::admin::topology::{Member, abbreviate, common_slots};
 use crate::admin::{Result, bail};
@@ -71,7 +72,7 @@ pub(super) async fn replace_master(
         };
         replicas.extend(replica.member.replicates(lost).then_some(replica));
     }
-    let Some(best) = replicas.into_iter().max_by_key(|replica| replica.info.number("slave_repl_offset")) else {
+    let Some(best) = best_successor(replicas) else {
         require_no_absent_copy(pods, seed, lost)?;
         return claim_slots(client, pods, myself, lost).await;
     };

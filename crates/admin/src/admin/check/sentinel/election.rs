@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::named;
 use crate::admin::ErrorKind;
-use crate::admin::check::Checker;
 use crate::admin::check::Severity::{Notice, Warning};
+use crate::admin::check::{Checker, WRONG_ADDRESS_HINT};
 use crate::admin::group::{Instance, Sentinel, Sentinels};
 
 /// During a failover, a sentinel may take a second to see that the replica has become a master.
@@ -112,9 +112,11 @@ impl Checker<'_> {
                     "Add the master there with SENTINEL MONITOR, under the same name.",
                 );
             } else {
-                let remedy = "Restart the sentinel. If it was removed, run SENTINEL RESET on the others, one at a \
-                              time and only while the master is up.";
-                self.add(Warning, "unreachable", format!("sentinel: {error}"), remedy);
+                let remedy = format!(
+                    "Restart the sentinel. If it was removed, run SENTINEL RESET on the others, one at a time and \
+                     only while the master is up. {WRONG_ADDRESS_HINT}"
+                );
+                self.add(Warning, "unreachable", format!("sentinel: {error}"), &remedy);
             }
         }
     }

@@ -46,6 +46,8 @@ impl Checker<'_> {
                 _ if is_required => self.add(Warning, loss_code(domain), message, &remedy),
                 // Without every sentinel, the number of those elsewhere is unknown.
                 _ if !group.sentinels.failed.is_empty() => {}
+                // The layout is not to blame for a replica that is down.
+                _ if group.servers.replicas_of(master).any(|replica| !replica.is_link_up()) => {}
                 Domain::Host if !is_one_machine => self.add(Warning, "single-host", message, &remedy),
                 Domain::Zone if zones.len() > 1 => self.add(Notice, "single-host", message, &remedy),
                 _ => {}
