@@ -6,6 +6,7 @@ use std::process::Child;
 
 use serde_json::Value;
 
+use super::backup_schedule::standalone;
 use super::harness::{Lab, RUSSET, expect, kill, wait_until};
 use super::migrate::start;
 use crate::environment;
@@ -66,7 +67,9 @@ fn console_findings(port: u16) -> String {
 #[test]
 fn every_check_and_the_schedule_notice_a_killed_restore() {
     let mut lab = small_cache(RUSSET, "--http-port @6");
-    kill(stalled_restore(&lab));
+    let tool = stalled_restore(&lab);
+    wait_until(|| lab.call(0, &format!("EXISTS {MARKER}")));
+    kill(tool);
     lab.call::<()>(1, "CLIENT UNPAUSE");
     lab.fails("cluster backup @0 all --keep 1", "a restore is running or was interrupted");
     expect(&mut lab.tool("check @0"), 1, FINDING);
@@ -101,6 +104,55 @@ fn a_marker_that_cannot_be_blessed_is_set_again() {
     wait_until(|| lab.call(0, &format!("EXISTS {MARKER}")));
     lab.call::<()>(1, "CLIENT UNPAUSE");
     assert!(tool.wait().expect("a status").success());
+    assert!(!lab.call::<bool>(0, &format!("EXISTS {MARKER}")));
+}
+
+/// Restores the backup, and returns whether `master` received a RESTORE of the marker, which carries the blessing.
+fn blesses_marker(lab: &Lab, master: u16) -> bool {
+    for line in ["CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 1000", "SLOWLOG RESET"] {
+        lab.call::<()>(master, line);
+    }
+    lab.ok(RESTORE);
+    let entries: Vec<Vec<redis::Value>> = lab.call(master, "SLOWLOG GET -1");
+    let start = ["RESTORE", MARKER].map(|word| redis::Value::BulkString(word.into()));
+    entries.iter().any(|entry| entry[3].as_sequence().is_some_and(|words| words.starts_with(&start)))
+}
+
+/// Starts a server without cluster mode that replicates `master`.
+fn attach(lab: &mut Lab, node: u16, master: u16) {
+    lab.start(node, RUSSET, &format!("--cluster-enabled no --replicaof 127.0.0.1 @{master}"));
+    let online = format!("port={},state=online", lab.port(node));
+    wait_until(|| lab.call::<String>(master, "INFO replication").contains(&online));
+}
+
+#[test]
+fn a_single_server_blesses_the_marker_only_without_replicas() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no --maxmemory-policy allkeys-lru");
+    lab.ok("ping @0 --wait 60");
+    lab.ok("cluster backup @0 backup");
+    assert!(blesses_marker(&lab, 0));
+    attach(&mut lab, 1, 0);
+    assert!(!blesses_marker(&lab, 0));
+}
+
+#[test]
+fn a_cluster_does_not_bless_the_marker_above_a_chained_replica() {
+    let mut lab = Lab::cluster(1, 1, "--maxmemory-policy allkeys-lru");
+    let is_master = lab.call::<String>(0, "INFO replication").contains("role:master");
+    let [master, replica] = if is_master { [0, 1] } else { [1, 0] };
+    lab.ok("cluster backup @0 backup");
+    assert!(blesses_marker(&lab, master));
+    attach(&mut lab, 2, replica);
+    assert!(!blesses_marker(&lab, master));
+}
+
+#[test]
+fn the_plan_warns_of_a_backup_that_contains_the_marker() {
+    let lab = standalone();
+    lab.call::<()>(0, &format!("SET {MARKER} flushing"));
+    lab.ok("cluster backup @0 backup");
+    expect(&mut lab.tool(RESTORE), 0, "taken during an incomplete restore");
     assert!(!lab.call::<bool>(0, &format!("EXISTS {MARKER}")));
 }
 

@@ -1,4 +1,6 @@
-//! The plan of a restore finds missing commands and conflicting functions before anything is deleted.
+//! The plan of a restore finds missing commands and conflicting definitions before anything is deleted.
+
+use std::collections::HashMap;
 
 use super::backup_schedule::standalone;
 use super::harness::{Lab, RUSSET, expect};
@@ -100,4 +102,109 @@ fn a_disabled_or_denied_command_fails_the_dry_run() {
     lab.call::<()>(0, "ACL DELUSER operator");
     lab.call::<()>(0, OPERATOR);
     expect(&mut lab.tool(&format!("{RESTORE} --user operator")), 0, "not checked whether the user may run FLUSHALL");
+}
+
+/// A full cluster with a backup of the index `books` and its alias `novels`. `definitions` then replace that index.
+fn redefined(definitions: &[&str]) -> Lab {
+    let lab = Lab::cluster(1, 0, "");
+    lab.call::<()>(0, "SET key kept");
+    for line in ["FT.CREATE books SCHEMA title TEXT", "FT.ALIASADD novels books", "FT.DICTADD terms word"] {
+        lab.call::<()>(0, line);
+    }
+    lab.ok("cluster backup @0 backup");
+    for line in ["FT.DROPINDEX books", "FT.DICTDEL terms word"].iter().chain(definitions) {
+        lab.call::<()>(0, line);
+    }
+    fill_up(&lab);
+    lab
+}
+
+fn index_names(lab: &Lab) -> Vec<String> {
+    lab.call(0, "FT._LIST")
+}
+
+#[test]
+fn an_index_with_the_name_of_a_restored_alias_is_refused() {
+    let lab = redefined(&["FT.CREATE novels SCHEMA title TEXT"]);
+    follow_advice(&lab, RESTORE, "is the name of an index of the target");
+    assert_eq!(lab.call::<u64>(0, "DBSIZE"), 2);
+    lab.ok(RESTORE);
+}
+
+#[test]
+fn an_alias_with_the_name_of_a_restored_index_is_refused() {
+    let lab = redefined(&["FT.CREATE other SCHEMA title TEXT", "FT.ALIASADD books other", "FT.ALIASADD novels other"]);
+    follow_advice(&lab, RESTORE, "is an alias of the target's index other");
+    expect(&mut lab.tool(RESTORE), 0, "the alias novels moves from the index other to books");
+    assert_eq!(index_names(&lab), ["books", "other"]);
+
+    // An alias of an index that the restore replaces is no conflict.
+    lab.ok("cluster backup @0 both");
+    for line in ["FT.DROPINDEX books", "FT.ALIASADD books other"] {
+        lab.call::<()>(0, line);
+    }
+    fill_up(&lab);
+    lab.ok("cluster restore @0 both --flush --yes");
+    assert_eq!(index_names(&lab), ["books", "other"]);
+}
+
+#[test]
+fn too_many_indexes_are_refused() {
+    let lines: Vec<String> =
+        (0..1024).map(|index| format!("FT.CREATE i{index} PREFIX 1 p: SCHEMA n NUMERIC")).collect();
+    let lab = redefined(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+    lab.fails(RESTORE, "would have 1025 search indexes");
+    assert_eq!(lab.call::<u64>(0, "DBSIZE"), 2);
+}
+
+#[test]
+fn a_dictionary_that_is_refused_after_the_flush_does_not_leave_the_target_empty() {
+    let lines: Vec<String> = (0..1024).map(|index| format!("FT.DICTADD d{index} word")).collect();
+    let lab = redefined(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+    expect(&mut lab.tool(&format!("{RESTORE} --dry-run")), 0, "accepts the synonyms and dictionaries");
+    lab.fails(RESTORE, "not all search definitions");
+    assert_eq!(lab.call::<String>(0, "GET key"), "kept");
+    assert!(lab.call::<bool>(0, "EXISTS russet:restore-in-progress"));
+    lab.call::<()>(0, "FT.DICTDEL d0 word");
+    lab.ok(RESTORE);
+}
+
+#[test]
+fn the_plan_does_not_repeat_a_denied_question() {
+    let lab = redefined(&[]);
+    lab.call::<()>(0, &format!("{OPERATOR} +acl|whoami"));
+    lab.ok(&format!("{RESTORE} --user operator --dry-run"));
+    let denials: Vec<HashMap<String, redis::Value>> = lab.call(0, "ACL LOG");
+    assert!(!denials.is_empty());
+    for denial in denials {
+        assert_eq!(denial["count"], redis::Value::Int(1), "{denial:?}");
+    }
+}
+
+#[test]
+fn a_disabled_or_denied_select_is_not_blamed_on_the_number_of_databases() {
+    let mut lab = standalone();
+    lab.ok("cluster backup @0 backup");
+    lab.start(1, RUSSET, "--cluster-enabled no --rename-command SELECT hidden");
+    lab.ok("ping @1 --wait 60");
+    // Database 0 needs no SELECT.
+    lab.ok("cluster restore @1 backup --dry-run");
+    lab.call::<()>(0, "MOVE key 1");
+    lab.ok("cluster backup @0 moved");
+    lab.fails("cluster restore @1 moved --dry-run", "the restore needs SELECT");
+    lab.call::<()>(0, &format!("{OPERATOR} -select"));
+    lab.fails("cluster restore @0 moved --flush --dry-run --user operator", "NOPERM");
+}
+
+#[test]
+fn the_indexes_that_the_flush_of_a_full_single_server_drops_are_no_conflict() {
+    let lab = standalone();
+    lab.call::<()>(0, "FT.CREATE books SCHEMA title TEXT");
+    lab.ok("cluster backup @0 backup");
+    for line in ["FT.DROPINDEX books", "FT.CREATE other SCHEMA title TEXT", "FT.ALIASADD books other"] {
+        lab.call::<()>(0, line);
+    }
+    fill_up(&lab);
+    lab.ok(RESTORE);
+    assert_eq!(index_names(&lab), ["books"]);
 }

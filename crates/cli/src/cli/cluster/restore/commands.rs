@@ -5,7 +5,7 @@ use super::Arguments;
 use super::source::Source;
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Error, Result, bail};
 use crate::cli::session::Session;
 use crate::search::catalog::{Catalog, Words};
 
@@ -36,7 +36,9 @@ pub(super) async fn check(session: &Session<'_>, master: &Node, requests: &[Word
     }
     let address = &master.address;
     let mut connection = session.client.connect(address).await?;
-    let user = ask(&mut connection, &[b"ACL", b"WHOAMI"]).await?;
+    // A refused question is not repeated, because each attempt adds a denial to the master's ACL LOG.
+    let mut user = ask(&mut connection, &[b"ACL", b"WHOAMI"]).await?;
+    let mut may_list = true;
     let mut unchecked = Vec::new();
     for request in requests {
         let name = request[0].escape_ascii().to_string();
@@ -47,9 +49,18 @@ pub(super) async fn check(session: &Session<'_>, master: &Node, requests: &[Word
         match verdict {
             Verdict::Permitted => {}
             Verdict::Denied(reason) => bail!("{address}: NOPERM {reason}"),
-            Verdict::Unknown if !is_unlisted(&mut connection, &request[0]).await? => unchecked.push(name),
-            Verdict::Unknown | Verdict::Missing => {
-                bail!("the restore needs {name}, which {address} lacks, or has disabled or renamed by rename-command")
+            Verdict::Missing => return Err(missing(&name, master)),
+            Verdict::Unknown => {
+                user = None;
+                // More users may run COMMAND INFO than ACL DRYRUN.
+                if may_list {
+                    match ask(&mut connection, &[b"COMMAND", b"INFO", &request[0]]).await? {
+                        Some(reply) if reply.elements() == [Frame::Null] => return Err(missing(&name, master)),
+                        Some(_) => {}
+                        None => may_list = false,
+                    }
+                }
+                unchecked.push(name);
             }
         }
     }
@@ -58,6 +69,12 @@ pub(super) async fn check(session: &Session<'_>, master: &Node, requests: &[Word
     }
     let names = unchecked.join(", ");
     Ok(Some(format!("warning: not checked whether the user may run {names}; that needs +acl|whoami +acl|dryrun")))
+}
+
+/// The error for a command that `master` does not know.
+pub(super) fn missing(name: &str, master: &Node) -> Error {
+    let address = &master.address;
+    format!("the restore needs {name}, which {address} lacks, or has disabled or renamed by rename-command").into()
 }
 
 enum Verdict {
@@ -77,12 +94,6 @@ async fn dry_run(connection: &mut Connection, user: &Frame, request: &Words) -> 
         Err(error) if error.reply().starts_with("ERR Command '") => Ok(Verdict::Missing),
         Err(_) => Ok(Verdict::Unknown),
     }
-}
-
-/// Does COMMAND INFO show that the master lacks the command? More users may run it than ACL DRYRUN.
-async fn is_unlisted(connection: &mut Connection, name: &[u8]) -> Result<bool> {
-    let reply = ask(connection, &[b"COMMAND", b"INFO", name]).await?;
-    Ok(reply.is_some_and(|reply| reply.elements() == [Frame::Null]))
 }
 
 /// Returns None if the master refuses the command.

@@ -39,8 +39,13 @@ pub(super) async fn existing(session: &Session<'_>, master: &Node) -> Result<Vec
     Ok(indexes)
 }
 
-/// Drops the indexes that the restored files define, because their definitions may have changed since the backup.
-pub(super) async fn drop_all(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
+/// Replaces the indexes that the restored files define. In a cluster, a flush keeps their current definitions.
+pub(super) async fn replace_all(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
+    drop_all(session, master, catalog).await?;
+    create_all(session, master, catalog).await
+}
+
+async fn drop_all(session: &Session<'_>, master: &Node, catalog: &Catalog) -> Result<()> {
     if catalog.definitions().is_empty() {
         return Ok(());
     }

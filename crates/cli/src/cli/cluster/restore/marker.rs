@@ -6,6 +6,7 @@
 //!
 //! The marker is older than every restored key, so an `allkeys-*` policy would evict it first. It is therefore blessed
 //! under such a policy. A master with an older replica refuses that, and the restore then keeps setting the marker.
+//! The restore does the same if an older replica might follow another replica, where the master cannot see it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use super::writer::encode_payload;
 use crate::admin::address::Address;
 use crate::admin::client::Client;
 use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result};
 use crate::storage::{Encoding, NewValue, OwnedEntry, Type};
 
@@ -36,6 +38,7 @@ pub(super) struct Marker<'a> {
     is_merge: bool,
     /// Whether the policy of the marker's master evicts keys without a TTL.
     needs_blessing: bool,
+    may_bless: bool,
     is_blessed: Cell<bool>,
     eviction_count: Cell<u64>,
 }
@@ -64,6 +67,7 @@ impl<'a> Marker<'a> {
             restores_all_keys,
             is_merge: false,
             needs_blessing: owner.info.text("maxmemory_policy").starts_with("allkeys-"),
+            may_bless: has_only_direct_replicas(&target.survey, owner),
             is_blessed: Cell::new(false),
             eviction_count: Cell::new(0),
         })
@@ -137,7 +141,7 @@ impl<'a> Marker<'a> {
     }
 
     async fn write(&self, value: &str) -> Result<()> {
-        if self.needs_blessing {
+        if self.needs_blessing && self.may_bless {
             match self.write_blessed(value).await {
                 Ok(()) => {
                     self.is_blessed.set(true);
@@ -186,4 +190,18 @@ impl<'a> Marker<'a> {
     async fn call(&self, words: &[&str]) -> Result<Frame> {
         self.client.call(self.address, words).await
     }
+}
+
+/// Does the survey show that no replica of `master` has replicas of its own? A replica outside the survey, such as any
+/// replica of a server without cluster mode, is not asked: that would send the password to an address which the replica
+/// has announced itself.
+fn has_only_direct_replicas(survey: &Survey, master: &Node) -> bool {
+    let mut linked_count = 0;
+    for replica in survey.replicas_of(master) {
+        if replica.info.text("connected_slaves") != "0" {
+            return false;
+        }
+        linked_count += u64::from(replica.is_link_up());
+    }
+    master.info.number("connected_slaves") <= linked_count
 }

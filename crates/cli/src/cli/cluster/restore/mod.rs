@@ -4,6 +4,7 @@
 mod commands;
 mod demand;
 mod files;
+mod index_conflicts;
 mod indexes;
 mod libraries;
 mod marker;
@@ -145,8 +146,11 @@ async fn write(
         .map(async |master| tolerate_full_master(libraries::load(session, master, source).await));
     try_join_all(loads).await?;
     tolerate_full_master(indexes::create_all(session, target.marker_owner()?, &source.catalog).await)?;
+    // After the flush, a refused definition must not leave the target empty. It is reported after the keys are written.
+    let mut redefinition = Ok(());
     if arguments.flush {
         flush(session, target, source, &marker).await?;
+        redefinition = indexes::replace_all(session, target.marker_owner()?, &source.catalog).await;
     }
     // The evictions of keys that were flushed afterwards do not count.
     let flushed = if arguments.flush { query_masters(session, target).await? } else { Vec::new() };
@@ -158,11 +162,12 @@ async fn write(
     let (marked, writers) = join(marker.set(), try_join_all(target.survey.owners().enumerate().map(open))).await;
     marked?;
     let written = marker.maintain_during(write_keys(session, target, source, writers?, &evictions)).await;
-    if written.is_err() {
+    if written.is_err() || redefinition.is_err() {
         // Set the marker again, because it may have been evicted.
         let _ = marker.set().await;
     }
     let mut totals = written?;
+    redefinition.map_err(|error| error.with_hint("The keys were restored, but not all search definitions."))?;
     // The marker is none of the user's keys, whether it was present or evicted.
     totals.evicted_keys = totals.evicted_keys.saturating_sub(marker.eviction_count());
     match marker.remove().await? {
@@ -183,7 +188,7 @@ async fn query_masters(session: &Session<'_>, target: &Target) -> Result<Vec<Nod
     try_join_all(target.survey.owners().map(|master| Node::query_any(&session.client, &master.address))).await
 }
 
-/// Deletes all keys. Then defines the libraries and indexes again, which a full master may have refused before.
+/// Deletes all keys. Then loads the libraries again, which a full master may have refused before.
 async fn flush(session: &Session<'_>, target: &Target, source: &Source, marker: &Marker<'_>) -> Result<()> {
     let flush_master =
         async |master: &Node| session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await;
@@ -196,9 +201,7 @@ async fn flush(session: &Session<'_>, target: &Target, source: &Source, marker: 
         flush_master(master).await?;
     }
     try_join_all(running_masters(target).map(|master| libraries::load(session, master, source))).await?;
-    // A flush keeps the index definitions.
-    indexes::drop_all(session, first, &source.catalog).await?;
-    indexes::create_all(session, first, &source.catalog).await
+    Ok(())
 }
 
 /// Succeeds once the masters that were surveyed, and their connected replicas, have received every key.

@@ -9,10 +9,10 @@ use super::marker::{Holder, Marker};
 use super::memory::{ExistingKeys, Forecast};
 use super::source::Source;
 use super::target::{REQUEST_LIMITS, Target};
-use super::{Arguments, MARKER, commands, indexes, is_out_of_memory, libraries, running_masters};
+use super::{Arguments, MARKER, commands, index_conflicts, indexes, is_out_of_memory, libraries, running_masters};
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Result, bail};
 use crate::cli::output::counted;
 use crate::cli::session::Session;
 use crate::resp::client::write_request;
@@ -47,16 +47,22 @@ pub(super) async fn check(
     let marker = Marker::new(&session.client, target, source)?;
     let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
     let definitions = check_commands_and_libraries(session, target, source, arguments);
-    let (holder, _, unchecked) = try_join3(marker.holder(), probes, definitions).await?;
+    let (holder, are_full, unchecked) = try_join3(marker.holder(), probes, definitions).await?;
     if arguments.flush && !source.catalog.definitions().is_empty() {
         indexes::probe_drop(session, target.marker_owner()?, &source.catalog).await?;
     }
+    let index_master = target.marker_owner()?;
+    let mut masters = target.survey.owners().zip(are_full);
+    let is_index_master_full = masters.any(|(master, is_full)| is_full && master.address == index_master.address);
+    let is_trial_refused = arguments.flush && is_index_master_full;
+    let index_warnings = index_conflicts::check(session, target, &source.catalog, arguments, is_trial_refused).await?;
     let mut steps = Vec::from_iter(check_existing_keys(target, holder, arguments)?);
     steps.extend(describe_source(target, source, arguments));
     if holder == Holder::AnotherRestore && !source.filter.selects_all() {
         steps.push(format!("warning: another restore is running or was interrupted; its marker {MARKER} stays"));
     }
     steps.extend(unchecked);
+    steps.extend(index_warnings);
 
     let has_other_keys = match holder {
         Holder::Nobody => target.key_count() > 0,
@@ -171,6 +177,9 @@ fn describe_source(target: &Target, source: &Source, arguments: &Arguments) -> V
             if arguments.flush { "replacing" } else { "keeping" }
         ));
     }
+    if source.has_marker {
+        steps.push("warning: the backup was taken during an incomplete restore, so it may lack keys".to_owned());
+    }
     if source.has_library_conflict {
         steps.push("warning: the files have different versions of a library; the last file's is used".to_owned());
     }
@@ -194,8 +203,8 @@ fn check_request_size(master: &Node, config: &Fields, source: &Source) -> Result
     bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first")
 }
 
-/// Tests whether the master accepts the commands of the restore, and each kind of value.
-async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+/// Tests whether the master accepts the commands of the restore, and each kind of value. Returns whether it is full.
+async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<bool> {
     // Nothing is written: the key does not exist, and each sample arrives expired.
     let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
     let key = key.as_bytes();
@@ -213,7 +222,10 @@ async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<
     for command in &commands {
         write_request(&mut requests, command);
     }
-    write_request(&mut requests, &[b"SELECT", source.highest_db.to_string().as_bytes()]);
+    let needs_select = source.highest_db > 0;
+    if needs_select {
+        write_request(&mut requests, &[b"SELECT", source.highest_db.to_string().as_bytes()]);
+    }
 
     let mut connection = session.client.connect(&master.address).await?;
     connection.send(&requests).await?;
@@ -223,18 +235,23 @@ async fn probe(session: &Session<'_>, master: &Node, source: &Source) -> Result<
     {
         return Err(error);
     }
+    let mut is_full = false;
     for _ in &commands {
-        if let Err(error) = connection.reply().await
-            && !is_out_of_memory(&error)
-        {
-            return Err(error);
+        match connection.reply().await {
+            Err(error) if is_out_of_memory(&error) => is_full = true,
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
     }
+    if !needs_select {
+        return Ok(is_full);
+    }
     match connection.reply().await {
-        Err(error) if error.kind == ErrorKind::Reply => {
+        Err(error) if error.is_unknown_command() => Err(commands::missing("SELECT", master)),
+        Err(error) if error.reply().contains("out of range") || error.reply().contains("in cluster mode") => {
             let directive = if master.is_standalone() { "databases" } else { "cluster-databases on every node" };
             bail!("the files use database {}; raise {directive}", source.highest_db)
         }
-        result => result.map(drop),
+        result => result.map(|_| is_full),
     }
 }

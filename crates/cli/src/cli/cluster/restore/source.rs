@@ -66,6 +66,8 @@ pub(super) struct Source {
     /// The source code of each function library, keyed by its first line, which contains its name.
     pub(super) libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(super) has_library_conflict: bool,
+    /// Whether a file contains the marker of an incomplete restore.
+    pub(super) has_marker: bool,
     /// The newest index definitions of any file.
     pub(super) catalog: Catalog,
     /// A file that has keys in the same slot as an earlier file.
@@ -192,6 +194,7 @@ impl Source {
         while let Some((slot, mut key)) = rdb.next_key()? {
             let entry = key.entry.read();
             keys += 1;
+            self.has_marker |= entry.key() == MARKER.as_bytes();
             if !self.selects(entry) {
                 self.unselected_keys += 1;
                 continue;
