@@ -293,12 +293,36 @@ fn the_charts_notes_warn_of_an_upload_without_backups() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
     }
-    let warns = |values: &str| stdout_of(&mut helm("install --dry-run=client russet", values)).contains("no backups");
+    let warning = "WARNING: backup.upload.enabled has no effect";
+    let warns = |values: &str| stdout_of(&mut helm("install --dry-run=client russet", values)).contains(warning);
     let upload = "backup.upload.enabled=true,backup.upload.remote=a:b,backup.upload.existingSecret=c";
     assert!(warns(upload));
     assert!(!warns(&format!("{upload},backup.enabled=true")));
     assert!(!warns("backup=null"));
     assert!(!warns("backup.upload=null"));
+}
+
+#[test]
+fn the_charts_notes_warn_of_a_cronjob_that_the_backup_alerts_miss() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let notes = |release: &str, values: &str| {
+        let text = stdout_of(&mut helm(&format!("install --dry-run=client {release}"), values));
+        text.split_once("\nNOTES:").expect("the notes").1.to_owned()
+    };
+    let pattern = ".*russet.*-backup";
+    assert!(include_str!("../../deploy/monitoring/backup-alerts.yaml").contains(&format!("cronjob=~\"{pattern}\"")));
+    for (release, values, cronjob) in [
+        ("cache", "fullnameOverride=cache", "cache-backup"),
+        ("cache", "nameOverride=kv", "cache-kv-backup"),
+        ("a-long-release-name-for-shop-cache-prod", "shards=3", "a-long-release-name-for-shop-cache-prod-ae182-backup"),
+    ] {
+        let text = notes(release, &format!("backup.enabled=true,{values}"));
+        assert!(text.contains(&format!("replace every {pattern} with ({pattern}|{cronjob})")), "{text}");
+    }
+    assert!(!notes("cache", "backup.enabled=true").contains("WARNING"));
+    assert!(!notes("cache", "fullnameOverride=cache").contains("WARNING"));
 }
 
 #[test]

@@ -5,6 +5,15 @@
 {{ include "russet.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* A CronJob's name has at most 52 characters. */}}
+{{- define "russet.backupCronJobName" -}}
+{{- $name := include "russet.name" . -}}
+{{- if gt (len (print $name "-backup")) 52 -}}
+{{- $name = printf "%s-%s" (trunc 39 $name) (sha256sum $name | trunc 5) -}}
+{{- end -}}
+{{ $name }}-backup
+{{- end }}
+
 {{- define "russet.backupEnv" -}}
 {{- $service := include "russet.backupService" . -}}
 - { name: SERVICE, value: {{ quote $service }} }

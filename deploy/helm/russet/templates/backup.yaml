@@ -4,10 +4,7 @@
 {{- if and $mode $backup.enabled }}
 {{- $name := include "russet.name" . }}
 {{- $metadata := include "russet.metadata" (dict "root" . "suffix" "-backup") | fromYaml }}
-{{- /* A CronJob's name has at most 52 characters. */}}
-{{- if gt (len $metadata.name) 52 }}
-{{- $_ := set $metadata "name" (printf "%s-%s-backup" (trunc 39 $name) (sha256sum $name | trunc 5)) }}
-{{- end }}
+{{- $_ := set $metadata "name" (include "russet.backupCronJobName" .) }}
 apiVersion: batch/v1
 kind: CronJob
 metadata: {{- toYaml $metadata | nindent 2 }}
