@@ -178,7 +178,7 @@ fn backups_are_uploaded_and_downloaded_although_etags_are_not_md5() {
 }
 
 #[test]
-fn an_upload_reports_that_a_crypt_remote_allows_only_a_comparison_of_sizes() {
+fn a_crypt_remote_is_compared_by_sizes_and_a_wrong_password_is_reported() {
     let Some(site) = Site::start() else { return };
     let name = site.back_up("");
     let options = ["password=secret", "filename_encryption=off", "directory_name_encryption=false"];
@@ -189,6 +189,26 @@ fn an_upload_reports_that_a_crypt_remote_allows_only_a_comparison_of_sizes() {
     site.s3.damage(&format!("{REMOTE}/{name}/{SHARD_FILE}.bin"));
     expect(&mut site.script(&upload), 0, "Only sizes were compared");
     expect(&mut site.script(&["download", "vault:shop", &name, "copy"]), 1, "cannot download");
+
+    // SeaweedFS cannot archive objects, so a wrapper of rclone fails to read them.
+    let wrapper = site.lab.dir.join("bin/rclone");
+    let rclone = site.s3.tools.join("rclone");
+    let text = format!("#!/bin/sh\ncase $* in *--download*) exit 1 ;; esac\nexec '{}' \"$@\"\n", rclone.display());
+    fs::write(&wrapper, text).expect("the wrapper");
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("the wrapper is executable");
+    expect(&mut site.script(&upload), 0, "so its contents are unchecked");
+    fs::remove_file(wrapper).expect("the wrapper is removed");
+
+    site.s3.rclone(&["config", "update", "vault", "password=wrong"]);
+    expect(&mut site.script(&upload), 1, "cannot decrypt");
+    expect(&mut site.script(&["list", "vault:shop"]), 1, "no backup in vault:shop can be read");
+    let later = site.back_up("");
+    expect(&mut site.script(&upload), 1, "cannot decrypt");
+    let listing = expect(&mut site.script(&["list", "vault:shop"]), 0, "");
+    assert_eq!(listing, format!("{name} unreadable\n{later} keys=1\n"));
+
+    site.s3.rclone(&["config", "update", "vault", "filename_encryption=standard"]);
+    expect(&mut site.script(&["list", "vault:shop"]), 1, "the password of a crypt remote");
 }
 
 #[test]
