@@ -126,13 +126,15 @@ fn attach(lab: &mut Lab, node: u16, master: u16) {
 }
 
 #[test]
-fn a_single_server_blesses_the_marker_only_without_replicas() {
+fn a_single_server_does_not_bless_the_marker_above_a_chained_replica() {
     let mut lab = Lab::new();
     lab.start(0, RUSSET, "--cluster-enabled no --maxmemory-policy allkeys-lru");
     lab.ok("ping @0 --wait 60");
     lab.ok("cluster backup @0 backup");
     assert!(blesses_marker(&lab, 0));
     attach(&mut lab, 1, 0);
+    assert!(blesses_marker(&lab, 0));
+    attach(&mut lab, 2, 1);
     assert!(!blesses_marker(&lab, 0));
 }
 

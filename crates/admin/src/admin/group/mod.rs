@@ -1,6 +1,6 @@
 //! Finds and queries a deployment without cluster mode: a master, its replicas and their sentinels. The servers are
 //! presented as the survey of one shard, so that the checks of a cluster apply to them. Deliberately absent: any
-//! judgement. Called by `check`.
+//! judgement. Called by `check` and `restore`.
 
 mod hello;
 mod sentinels;
@@ -11,7 +11,8 @@ use super::client::Client;
 use super::survey::{Node, Survey};
 pub(super) use hello::{announced_sentinels, hello_subscribers};
 pub(super) use sentinels::{Instance, Sentinel, Sentinels, master_names};
-pub(super) use servers::{Search, listed_replicas, survey_alone, survey_servers};
+pub use servers::listed_replicas;
+pub(super) use servers::{Search, survey_alone, survey_servers};
 
 /// The most addresses of servers, and of sentinels, that are queried for one master. Further addresses are ignored.
 const ADDRESSES_MAX: usize = 256;

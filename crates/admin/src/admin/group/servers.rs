@@ -67,7 +67,7 @@ pub(in crate::admin) async fn survey_alone(client: &Client, address: &Address) -
 
 /// The addresses of a server's direct replicas, also of those in a full sync. Backup tools have no port, and are
 /// omitted.
-pub(in crate::admin) fn listed_replicas(node: &Node) -> Vec<Address> {
+pub fn listed_replicas(node: &Node) -> Vec<Address> {
     let parse = |line: &String| {
         let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
         reported_address(&node.address, field("ip=")?, field("port=")?)

@@ -22,6 +22,7 @@ use super::writer::encode_payload;
 use crate::admin::address::Address;
 use crate::admin::client::Client;
 use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::group::listed_replicas;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result};
 use crate::storage::{Encoding, NewValue, OwnedEntry, Type};
@@ -53,21 +54,23 @@ pub(super) enum Holder {
 }
 
 impl<'a> Marker<'a> {
-    pub(super) fn new(client: &'a Client, target: &'a Target, source: &Source) -> Result<Marker<'a>> {
+    pub(super) async fn new(client: &'a Client, target: &'a Target, source: &Source) -> Result<Marker<'a>> {
         let restores_all_keys = source.filter.selects_all();
         let mut value = source.fingerprint.clone();
         if !restores_all_keys {
             value += &format!(" {}", json!(source.filter));
         }
         let owner = target.marker_owner()?;
+        let needs_blessing = owner.info.text("maxmemory_policy").starts_with("allkeys-");
+        let may_bless = needs_blessing && has_only_direct_replicas(client, &target.survey, owner).await;
         Ok(Marker {
             client,
             address: &owner.address,
             value,
             restores_all_keys,
             is_merge: false,
-            needs_blessing: owner.info.text("maxmemory_policy").starts_with("allkeys-"),
-            may_bless: has_only_direct_replicas(&target.survey, owner),
+            needs_blessing,
+            may_bless,
             is_blessed: Cell::new(false),
             eviction_count: Cell::new(0),
         })
@@ -141,7 +144,7 @@ impl<'a> Marker<'a> {
     }
 
     async fn write(&self, value: &str) -> Result<()> {
-        if self.needs_blessing && self.may_bless {
+        if self.may_bless {
             match self.write_blessed(value).await {
                 Ok(()) => {
                     self.is_blessed.set(true);
@@ -192,16 +195,23 @@ impl<'a> Marker<'a> {
     }
 }
 
-/// Does the survey show that no replica of `master` has replicas of its own? A replica outside the survey, such as any
-/// replica of a server without cluster mode, is not asked: that would send the password to an address which the replica
-/// has announced itself.
-fn has_only_direct_replicas(survey: &Survey, master: &Node) -> bool {
-    let mut linked_count = 0;
+/// Is it known that no replica of `master` has replicas of its own?
+async fn has_only_direct_replicas(client: &Client, survey: &Survey, master: &Node) -> bool {
+    let mut known_count = 0;
+    if master.is_standalone() {
+        for address in listed_replicas(master) {
+            let info = client.fields(&address, &["INFO", "replication"]).await;
+            if !info.is_ok_and(|info| info.text("connected_slaves") == "0") {
+                return false;
+            }
+            known_count += 1;
+        }
+    }
     for replica in survey.replicas_of(master) {
         if replica.info.text("connected_slaves") != "0" {
             return false;
         }
-        linked_count += u64::from(replica.is_link_up());
+        known_count += u64::from(replica.is_link_up());
     }
-    master.info.number("connected_slaves") <= linked_count
+    master.info.number("connected_slaves") <= known_count
 }

@@ -133,7 +133,7 @@ async fn write(
     plan: &Plan,
     arguments: &Arguments,
 ) -> Result<Totals> {
-    let mut marker = Marker::new(&session.client, target, source)?;
+    let mut marker = Marker::new(&session.client, target, source).await?;
     if plan.keeps_other_keys {
         marker.record_merge();
     }

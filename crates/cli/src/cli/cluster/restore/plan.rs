@@ -44,7 +44,7 @@ pub(super) async fn check(
             path.display()
         );
     }
-    let marker = Marker::new(&session.client, target, source)?;
+    let marker = Marker::new(&session.client, target, source).await?;
     let probes = try_join_all(target.survey.owners().map(|master| probe(session, master, source)));
     let definitions = check_commands_and_libraries(session, target, source, arguments);
     let (holder, are_full, unchecked) = try_join3(marker.holder(), probes, definitions).await?;
