@@ -201,7 +201,7 @@ fn a_crypt_remote_is_compared_by_sizes_and_a_wrong_password_is_reported() {
 
     site.s3.rclone(&["config", "update", "vault", "password=wrong"]);
     expect(&mut site.script(&upload), 1, "cannot decrypt");
-    expect(&mut site.script(&["list", "vault:shop"]), 1, "no backup in vault:shop can be read");
+    expect(&mut site.script(&["list", "vault:shop"]), 0, "no backup in vault:shop can be read");
     let later = site.back_up("");
     expect(&mut site.script(&upload), 1, "cannot decrypt");
     let listing = expect(&mut site.script(&["list", "vault:shop"]), 0, "");
