@@ -65,6 +65,23 @@ fn the_takeover_is_advised_for_the_replica_with_the_shards_data() {
 }
 
 #[test]
+fn a_replica_that_has_restarted_from_its_file_is_preferred_to_a_stale_one() {
+    let mut lab = Lab::cluster(1, 2, "--cluster-replica-no-failover yes");
+    await_ok(&lab, "@0 --ignore no-failover,few-masters", 3);
+    lab.call::<()>(1, "CONFIG SET masteruser nobody masterauth wrong");
+    lab.call::<()>(1, "CLIENT KILL TYPE master");
+    lab.call::<()>(0, "SET key value");
+    wait_until(|| lab.call::<u64>(2, "DBSIZE") == 1);
+    lab.call::<()>(2, "SAVE");
+    lab.stop(0, Signal::KILL);
+    lab.restart(2..3);
+    lab.ok("ping @2 --live --wait 55");
+    wait_until(|| lab.call::<String>(2, "INFO").contains("db0:keys=1"));
+    let report = await_finding(&lab, "@1", "critical unreachable", ":@0");
+    assert!(command_in(remedy(&report, "unreachable")).contains(&format!(":{} ", lab.port(2))), "{report}");
+}
+
+#[test]
 fn with_synchronous_replication_the_remedies_replace_each_lost_master() {
     let mut lab = Lab::cluster(3, 1, "--cluster-node-timeout 2000 --sync-replication yes");
     await_ok(&lab, "@0", 6);

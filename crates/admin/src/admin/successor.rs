@@ -4,12 +4,20 @@
 use super::ErrorKind;
 use super::survey::{Node, Survey};
 
-/// The replica with the newest data of its shard. An offset counts last, because a replica that has not synced may have
-/// one from another shard.
+const REPLICATION_IDS: [&str; 2] = ["master_replid", "master_replid2"];
+
+/// The replica with the newest data of its shard. Offsets are comparable only within one history of replication, and a
+/// replica that has not synced may have the history of another shard.
 pub fn best_successor<'a>(replicas: impl IntoIterator<Item = &'a Node>) -> Option<&'a Node> {
-    replicas.into_iter().max_by_key(|replica| {
+    let replicas = Vec::from_iter(replicas);
+    let synced = replicas.iter().filter(|replica| has_synced(replica));
+    let histories: Vec<&str> =
+        synced.flat_map(|replica| REPLICATION_IDS.map(|field| replica.info.text(field))).collect();
+    replicas.iter().copied().max_by_key(|replica| {
         let is_confirmed_member = replica.info.number("sync_replication_member") == 1;
-        (is_confirmed_member, is_in_own_record(replica), has_synced(replica), replica.info.number("slave_repl_offset"))
+        // A replica that has restarted from its RDB file has not synced either, but has the shard's history.
+        let has_shard_history = histories.contains(&replica.info.text("master_replid"));
+        (is_confirmed_member, has_shard_history, is_in_own_record(replica), replica.info.number("slave_repl_offset"))
     })
 }
 
@@ -27,9 +35,9 @@ pub fn unsynced_warning(replica: &Node) -> Option<String> {
 pub fn takeover_advice(obstacle: &str, replica: &Node) -> String {
     let caution = unsynced_warning(replica).map(|warning| warning + " ").unwrap_or_default();
     format!(
-        "Restart the master: {obstacle}. {caution}If the master is lost for good, make sure that it stays stopped, and \
-         run `russet cli {} CLUSTER FAILOVER TAKEOVER`. That loses the writes that the replica lacks. If the master \
-         still runs behind a partition, the writes of one side are lost too.",
+        "Restart the master, or any other node of its shard that is down: {obstacle}. {caution}Only if they are all lost \
+         for good, make sure that they stay stopped, and run `russet cli {} CLUSTER FAILOVER TAKEOVER`. That loses the \
+         writes that the replica lacks. If the master still runs behind a partition, the writes of one side are lost too.",
         replica.address
     )
 }

@@ -86,7 +86,11 @@ impl Checker<'_> {
         }
         let address = &node.address;
         let own_period = config.number("repl-ping-replica-period");
-        let master = all.iter().find(|other| node.member.master_id.as_deref() == Some(other.node.id()));
+        // Outside a cluster, the messages of sentinels may keep the link busy.
+        let master = all
+            .iter()
+            .filter(|_| self.is_cluster)
+            .find(|other| node.member.master_id.as_deref() == Some(other.node.id()));
         let master_period = master.map_or(0, |master| master.config.number("repl-ping-replica-period"));
         if (1..=own_period.max(master_period)).contains(&config.number("repl-timeout")) {
             let message = format!("replica {address} disconnects whenever its master is idle");

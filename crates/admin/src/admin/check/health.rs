@@ -1,6 +1,6 @@
 //! Checks what INFO shows of each server, in a cluster or not: replication, persistence and versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{self, Notice, Warning};
 use super::{Checker, LAG_BYTES_MAX, old_files};
@@ -86,15 +86,22 @@ impl Checker<'_> {
 
     /// A link that loses all packets counts as up until `repl-timeout`, but its replica acknowledges every second.
     fn silent_replicas(&mut self, master: &Node) {
+        // After a reboot of its host, a replica's old connection remains listed beside its new one.
+        let mut silence_by_replica: BTreeMap<String, u64> = BTreeMap::new();
         for line in (0..).map_while(|index| master.info.0.get(&format!("slave{index}"))) {
             let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)).unwrap_or_default();
-            let silent_seconds: u64 = field("lag=").parse().unwrap_or(0);
             // A backup tool has no port.
-            if field("state=") == "online" && field("port=") != "0" && silent_seconds >= SILENCE_SECONDS_MAX {
-                let replica = format!("{}:{}", field("ip="), field("port="));
-                let message = format!("replica {replica} has not answered {} for {silent_seconds} s", master.address);
-                self.add(Warning, "replica-lag", message, "Check the network between them, and whether it is blocked.");
+            if field("state=") == "online" && field("port=") != "0" {
+                let seconds = field("lag=").parse().unwrap_or(0);
+                let shortest =
+                    silence_by_replica.entry(format!("{}:{}", field("ip="), field("port="))).or_insert(seconds);
+                *shortest = seconds.min(*shortest);
             }
+        }
+        for (replica, seconds) in silence_by_replica.into_iter().filter(|(_, seconds)| *seconds >= SILENCE_SECONDS_MAX)
+        {
+            let message = format!("replica {replica} has not answered {} for {seconds} s", master.address);
+            self.add(Warning, "replica-lag", message, "Check the network between them, and whether it is blocked.");
         }
     }
 

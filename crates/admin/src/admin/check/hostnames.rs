@@ -1,15 +1,17 @@
 //! Follows the hostnames to which a cluster redirects its clients.
 
+use std::net::IpAddr;
+
 use futures_util::future::join_all;
 
 use super::Severity::{Notice, Warning};
 use super::{Checker, Finding};
-use crate::admin::address::Address;
+use crate::admin::address::{Address, resolve};
 use crate::admin::client::Client;
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
-use crate::admin::{ErrorKind, Fault};
+use crate::admin::{Error, ErrorKind, Fault};
 
 pub(super) async fn check_hostnames(client: &Client, survey: &Survey, all: &[&Settings<'_>]) -> Vec<Finding> {
     if !all.iter().any(|settings| settings.config.text("cluster-preferred-endpoint-type") == "hostname") {
@@ -31,6 +33,11 @@ pub(super) async fn check_hostnames(client: &Client, survey: &Survey, all: &[&Se
                 continue;
             }
         };
+        // Debian maps the machine's own name to a loopback address, which other machines do not see.
+        if !node.address.is_loopback() && resolve(&endpoint.host).await.iter().any(IpAddr::is_loopback) {
+            unknown.get_or_insert_with(|| Error::from(format!("{} is a loopback address here", endpoint.host)));
+            continue;
+        }
         let message = format!("clients are redirected to {endpoint} for {}, but that {problem}", node.address);
         checker.add(Warning, "no-failover", message, "Correct the DNS record, or its cluster-announce-hostname.");
     }

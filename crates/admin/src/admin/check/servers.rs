@@ -69,7 +69,8 @@ impl Checker<'_> {
             Some(error) => {
                 let remedy = if is_master {
                     "Check whether it is only busy, or unreachable only from here. If it is down and has replicas, let \
-                     one be promoted before you restart it."
+                     one be promoted before you restart it. If no sentinel can promote one, run REPLICAOF NO ONE on the \
+                     replica with the newest data, and make the sentinels monitor that address."
                         .to_owned()
                 } else {
                     format!(

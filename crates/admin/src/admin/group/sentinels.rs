@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use super::{ADDRESSES_MAX, reported_address};
-use crate::admin::address::Address;
+use crate::admin::address::{Address, resolve};
 use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::{Error, Result};
@@ -15,7 +14,6 @@ use crate::admin::{Error, Result};
 /// A sentinel promotes no replica whose last valid reply to PING, or to INFO, is older than this.
 const PING_AGE_MS_MAX: u64 = 5_000;
 const INFO_AGE_MS_MAX: u64 = 30_000;
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(in crate::admin) struct Sentinels {
@@ -203,13 +201,5 @@ impl Instance {
     /// Do two records describe the same process? Sentinels may know it by different addresses.
     pub(in crate::admin) fn is_same(&self, other: &Instance) -> bool {
         self.address == other.address || (!self.id().is_empty() && self.id() == other.id())
-    }
-}
-
-/// The IP addresses of a host. Empty if the lookup fails.
-async fn resolve(host: &str) -> Vec<IpAddr> {
-    match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await {
-        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
-        Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }
