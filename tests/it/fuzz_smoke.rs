@@ -57,6 +57,16 @@ fn smoke_changed(target: &str, driver: fn(&[u8]), samples: &[&[u8]], rounds: u64
 }
 
 #[test]
+fn lines_of_monitor_are_read_back_exactly() {
+    let samples: [&[u8]; 3] = [
+        b"1700000000.123456 [0 10.0.0.5:41234] \"SET\" \"a\\\"] \\\"b\" \"\\x00\\r\\n\"\r\n",
+        b"+1700000000.123456 [15 [::1]:41234] \"AUTH\" \"(redacted)\"",
+        b"\xef\xbb\xbfOK,\x00\xff,,] \"",
+    ];
+    smoke_changed("monitor_line", drivers::monitor_line::run, &samples, 3000);
+}
+
+#[test]
 fn replies_of_other_nodes_are_framed_correctly() {
     let samples: [&[u8]; 4] = [
         b"*3\r\n$2\r\nab\r\n*2\r\n:1\r\n$-1\r\n-ERR x\r\n+OK\r\n",

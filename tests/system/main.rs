@@ -24,6 +24,7 @@ mod package;
 mod process;
 mod quick_build;
 mod relative_dir;
+mod replay;
 mod replication;
 mod roles;
 mod sentinel;

@@ -32,14 +32,13 @@ set -eux
 type -P redis-cli || { echo 'redis-cli is missing: apt install redis-tools'; exit 1; }
 redis-cli() { command redis-cli -e -p "$DEFAULT_PORT" "$@"; }
 python3() { command "${RUSSET_TEST_PYTHON:-python3}" "$@"; }
-redis-server() { "$RUSSET_TEST_REDIS_7" "$@"; }
 prints() { until [ "$(eval "$2")" = "$1" ]; do sleep 0.2; done; }
 "#;
 
 /// The `russet` on the script's PATH. It listens on loopback, and never on the real default port.
 const WRAPPER: &str = r#"#!/bin/sh
 case "$*" in
-  --version | check-* | cli* | cluster* | migrate* | ping*) exec "$TEST_BINARY" "$@" ;;
+  --version | check-* | cli* | cluster* | migrate* | ping* | replay*) exec "$TEST_BINARY" "$@" ;;
   *--port*) exec "$TEST_BINARY" "$@" --bind 127.0.0.1 ;;
   *) exec "$TEST_BINARY" "$@" --bind 127.0.0.1 --port "$DEFAULT_PORT" ;;
 esac
@@ -83,6 +82,13 @@ fn the_migration_trial_runs() {
 }
 
 #[test]
+fn the_replay_page_runs() {
+    if environment::reference_server("RUSSET_TEST_REDIS_7").is_some() {
+        run("docs/replay.md");
+    }
+}
+
+#[test]
 fn shown_output_may_differ_in_figures_and_layout_but_not_in_words() {
     let printed = "127.0.0.1:12001   deadbeef  master  1.5M\nOK: 6 nodes\n";
     assert_eq!(missing_word("OK: 6 nodes\n...\n127.0.0.1:7000 0a1b2c3d master 900K\n", printed), None);
@@ -104,6 +110,7 @@ pub(super) fn run_text(page: &str, text: &str, mut timeout: Command) {
     let (wrapper, trace) = (format!("{dir}/bin/russet"), format!("{dir}/trace"));
     fs::create_dir_all(format!("{dir}/bin")).expect("a private directory");
     write_executable(&wrapper, WRAPPER);
+    write_executable(format!("{dir}/bin/redis-server"), "#!/bin/sh\nexec \"$RUSSET_TEST_REDIS_7\" \"$@\"\n");
     std::os::unix::fs::symlink(format!("{ROOT}/scripts"), format!("{dir}/scripts")).expect("a link to the scripts");
     let output = File::create(&trace).expect("the trace file");
     let mut shell = timeout

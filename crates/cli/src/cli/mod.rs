@@ -17,9 +17,11 @@ mod migrate;
 mod output;
 mod ping;
 mod pod;
+mod replay;
 mod reply;
 mod secrets;
 mod session;
+mod signals;
 mod subcommands;
 mod tls;
 mod tools;
@@ -42,6 +44,7 @@ Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet --sentinel CONFIG [--DIRECTIVE VALUE]...
        russet cli [OPTIONS] [COMMAND [ARG]...]
        russet check ADDR
+       russet replay FILE [--rdb FILE] [--reference PROGRAM]
        russet migrate SOURCE TARGET...
        russet cluster COMMAND [OPTIONS]
        russet sentinel local start|status|stop|destroy
@@ -60,6 +63,7 @@ file, or - for standard input. Options override the directives in CONFIG.
 Tools:
   cli           Send commands to a server or a cluster
   check         Find problems in a server, a Sentinel group or a cluster
+  replay        Compare Russet with your server on recorded traffic
   migrate       Move a running deployment from Redis or Valkey, or back
   cluster       Create, inspect, scale, back up and restore a cluster
   sentinel      Run a Sentinel deployment on this machine

@@ -13,7 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use super::check::report::{EXIT_CODES, UNKNOWN};
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
-use super::{check, check_config, client, cluster, estimate, local, migrate, ping, secrets};
+use super::{check, check_config, client, cluster, estimate, local, migrate, ping, replay, secrets};
 use crate::admin::{Error, Result, TlsFault};
 
 const DESCRIPTION: &str = "\
@@ -41,6 +41,9 @@ enum Tool {
         #[command(flatten)]
         options: Options,
     },
+    /// Send recorded traffic to private copies of your server and of Russet, and compare the replies and the data
+    #[command(after_help = replay::EXIT_CODES)]
+    Replay(replay::Arguments),
     /// Move a running server, Sentinel group or cluster from Redis or Valkey, or back
     #[command(arg_required_else_help = true)]
     Migrate {
@@ -134,11 +137,13 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     let failure_code = match tool {
         Tool::Check { .. } | Tool::Cluster { command: cluster::Command::Check(_), .. } => UNKNOWN,
+        Tool::Replay(_) => replay::FAILED,
         _ => 1,
     };
     let (result, json) = match &tool {
         Tool::Cli(arguments) => (block_on(Box::pin(client::run(arguments))), false),
         Tool::Check { arguments, options } => (block_on(Box::pin(check::run(arguments, options))), options.json),
+        Tool::Replay(arguments) => (block_on(Box::pin(replay::run(arguments))), arguments.json),
         Tool::Migrate { arguments, options } => (block_on(Box::pin(migrate::run(arguments, options))), options.json),
         Tool::Cluster { command, options } => (block_on(Box::pin(cluster::run(command, options))), options.json),
         Tool::Sentinel { command: SentinelCommand::Local(arguments), options } => {

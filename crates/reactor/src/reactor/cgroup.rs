@@ -13,6 +13,20 @@ pub(super) struct Cgroup {
     pub(super) limit: Option<usize>,
     /// The cgroup's `memory.stat`, if socket buffers count toward the limit. Version 1 accounts for them separately.
     socket_stat: Option<PathBuf>,
+    /// The cgroup's anonymous memory at the time when it was found.
+    anonymous_bytes: u64,
+}
+
+/// The memory that new processes can take without swapping: the host's, or less within a cgroup's limit. None on
+/// systems that do not report it.
+pub fn free_memory_bytes() -> Option<u64> {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let meminfo = read(Path::new("/proc/meminfo"))?;
+    let available = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+    let host_bytes = available.split_whitespace().next()?.parse::<u64>().ok()? * 1024;
+    let cgroup = Cgroup::find(read).unwrap_or_default();
+    let cgroup_bytes = cgroup.limit.map_or(u64::MAX, |limit| (limit as u64).saturating_sub(cgroup.anonymous_bytes));
+    Some(host_bytes.min(cgroup_bytes))
 }
 
 impl Cgroup {
@@ -76,6 +90,8 @@ impl Mount {
         let numbers = |name| paths(name).filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
         // A cgroup without the memory controller is charged to the nearest ancestor that has it.
         let (stat, stat_path) = paths("memory.stat").find_map(|path| Some((read(&path)?, path))).unzip();
+        let anonymous_field = if self.is_unified { "anon" } else { "total_rss" };
+        let anonymous_bytes = stat.as_ref().and_then(|stat| statistic(stat, anonymous_field)).unwrap_or(0);
         let limits: Vec<u64> = if self.is_unified {
             // Above `memory.high`, the kernel throttles a process whose memory it cannot reclaim.
             numbers("memory.max").chain(numbers("memory.high")).collect()
@@ -87,7 +103,7 @@ impl Mount {
         };
         let limit = limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min()?;
         let socket_stat = if self.is_unified { stat_path } else { None };
-        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat })
+        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat, anonymous_bytes })
     }
 }
 

@@ -5,7 +5,7 @@
 mod affinity;
 mod audit_log;
 mod bus_auth;
-mod cgroup;
+pub(crate) mod cgroup;
 pub(crate) mod config_sources;
 mod crash;
 pub(crate) mod crypto;

@@ -189,7 +189,7 @@ impl Deployment {
 }
 
 /// Atomically replaces a file with one that only its owner can read.
-pub(super) fn write_private(path: &Path, content: &[u8]) -> Result<()> {
+pub(in crate::cli) fn write_private(path: &Path, content: &[u8]) -> Result<()> {
     let temporary = path.with_added_extension("tmp");
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
     file.and_then(|mut file| file.write_all(content)).and_then(|()| fs::rename(&temporary, path)).at(path)

@@ -5,7 +5,7 @@ mod deployment;
 mod edits;
 mod http;
 mod ports;
-mod process;
+pub(super) mod process;
 mod proxy;
 mod settings;
 mod start;
@@ -24,8 +24,10 @@ use super::session::{Options, Session};
 use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::{Result, bail};
+pub(super) use deployment::write_private;
 use deployment::{Deployment, Layout};
 pub(super) use edits::refresh_credentials;
+pub(super) use ports::reserve_any as reserve_any_port;
 
 /// The role of a node that was removed from the cluster, or has not joined it.
 const OUTSIDE: &str = "outside";

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 /// Reserves a free port. It is left in TIME_WAIT, so the system assigns it to no other socket for a minute. A node can
 /// still listen on it, because it sets SO_REUSEADDR.
-pub(super) fn reserve_any() -> io::Result<u16> {
+pub(in crate::cli) fn reserve_any() -> io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;
     let _client = TcpStream::connect(address)?;

@@ -17,7 +17,7 @@ use crate::cli::output::PathContext;
 use crate::cli::session::Deadline;
 use crate::config::file::Role;
 
-pub(super) const CONFIG: &str = "node.conf";
+pub(in crate::cli) const CONFIG: &str = "node.conf";
 pub(super) const BASELINE: &str = "node.conf.baseline";
 pub(super) const LOG: &str = "log";
 const OUTPUT: &str = "output";
@@ -34,20 +34,34 @@ pub(super) fn is_node_dir(dir: &Path) -> bool {
 
 pub(super) fn spawn(dir: &Path, config: &[u8], baseline: &[u8], role: Role) -> Result<Child> {
     fs::create_dir_all(dir).at(dir)?;
-    let output = File::create(dir.join(OUTPUT)).at(dir)?;
-    output.try_lock().map_err(|error| format!("{}: {error}", dir.display()))?;
+    let output = lock_output(dir)?;
     write_private(&dir.join(CONFIG), config)?;
     write_private(&dir.join(BASELINE), baseline)?;
-    let program = std::env::current_exe().at(Path::new("russet"))?;
-    let mut command = Command::new(&program);
-    command.arg(CONFIG).args((role == Role::Sentinel).then_some("--sentinel")).current_dir(dir);
-    let child = command.stdin(Stdio::null()).stderr(output.try_clone().at(dir)?).stdout(output).spawn().at(&program)?;
+    let mut command = Command::new(std::env::current_exe().at(Path::new("russet"))?);
+    command.arg(CONFIG).args((role == Role::Sentinel).then_some("--sentinel"));
+    let child = spawn_with_output(dir, &mut command, output)?;
     fs::write(dir.join(PID), format!("{}\n", child.id())).at(dir)?;
     Ok(child)
 }
 
+/// Starts any program in an existing directory, which also receives its output.
+pub(in crate::cli) fn spawn_in(dir: &Path, command: &mut Command) -> Result<Child> {
+    spawn_with_output(dir, command, lock_output(dir)?)
+}
+
+fn lock_output(dir: &Path) -> Result<File> {
+    let output = File::create(dir.join(OUTPUT)).at(dir)?;
+    output.try_lock().map_err(|error| format!("{}: {error}", dir.display()))?;
+    Ok(output)
+}
+
+fn spawn_with_output(dir: &Path, command: &mut Command, output: File) -> Result<Child> {
+    command.current_dir(dir).stdin(Stdio::null()).stderr(output.try_clone().at(dir)?).stdout(output);
+    command.spawn().at(Path::new(command.get_program()))
+}
+
 /// The last lines of a node's output and log.
-pub(super) fn last_lines(dir: &Path) -> String {
+pub(in crate::cli) fn last_lines(dir: &Path) -> String {
     let bytes = [LOG, OUTPUT].map(|name| fs::read(dir.join(name)).unwrap_or_default()).concat();
     let text = String::from_utf8_lossy(&bytes);
     let lines: Vec<&str> = text.lines().collect();

@@ -17,39 +17,53 @@ const SAMPLE_ELEMENTS: u64 = 10_000;
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Depth {
+pub(in crate::cli) enum Depth {
     /// Only the beginning of a large value is hashed, which is short enough to read while writes are paused.
     Sample,
     /// The whole value is hashed, except for fields and members that expire before the Unix time `horizon_ms`.
     Full { horizon_ms: i64 },
+    /// Like `Full`, but the expiry times of fields and members are summed instead of hashed, so that they may differ by a
+    /// tolerance.
+    Tolerant { horizon_ms: i64 },
 }
 
-pub(super) struct Fingerprint {
-    pub(super) expire_at: i64,
+pub(in crate::cli) struct Fingerprint {
+    pub(in crate::cli) expire_at: i64,
     /// A hash of the value's type and length.
     shape: u64,
     /// A hash of the value's content. None if the content was not read.
     pub(super) content: Option<u64>,
+    element_expiry: ExpirySum,
     /// Whether the value is a hash or a set whose elements all expire before the horizon.
-    pub(super) is_vanishing: bool,
+    pub(in crate::cli) is_vanishing: bool,
+}
+
+/// The expiry times of the fields or members that have one. Empty unless the depth is `Tolerant`.
+#[derive(Clone, Copy, Default)]
+struct ExpirySum {
+    count: u64,
+    total_ms: i128,
 }
 
 #[derive(Default)]
 struct Digest {
+    element_expiry: ExpirySum,
     ordered: DefaultHasher,
     unordered: u64,
     has_pages: bool,
 }
 
 impl Fingerprint {
-    pub(super) fn matches(&self, other: &Fingerprint, tolerance_ms: u64) -> bool {
+    pub(in crate::cli) fn matches(&self, other: &Fingerprint, tolerance_ms: u64) -> bool {
         self.shape == other.shape
             && self.expire_at.abs_diff(other.expire_at) <= tolerance_ms
+            && self.element_expiry.total_ms.abs_diff(other.element_expiry.total_ms)
+                <= u128::from(self.element_expiry.count) * u128::from(tolerance_ms)
             && self.content.zip(other.content).is_none_or(|(one, other)| one == other)
     }
 }
 
-pub(super) async fn of(
+pub(in crate::cli) async fn of(
     database: &mut Database<'_>,
     keys: &[Bytes],
     depth: Depth,
@@ -60,24 +74,32 @@ pub(super) async fn of(
     for batch in value::batches(&values, database.page_bytes) {
         let is_large = matches!(batch, [value] if value.bytes > database.page_bytes);
         let _permit = if is_large { Some(throttle.admit_large_value().await) } else { None };
-        let (contents, expiry) = hash_contents(database, batch, depth, throttle).await?;
-        for ((value, content), expire_at) in batch.iter().zip(contents).zip(expiry) {
+        let (digests, expiry) = hash_contents(database, batch, depth, throttle).await?;
+        for ((value, digest), expire_at) in batch.iter().zip(digests).zip(expiry) {
+            let content = digest.as_ref().map(Digest::finish);
+            let element_expiry = digest.map(|digest| digest.element_expiry).unwrap_or_default();
             let may_shrink = value.kind == "hash" || value.kind == "set";
             let length = (depth == Depth::Sample || !may_shrink).then_some(value.length);
             let is_vanishing = may_shrink && content == Some(Digest::default().finish());
-            all.push(Fingerprint { expire_at, shape: hash((&value.kind, length)), content, is_vanishing });
+            all.push(Fingerprint {
+                expire_at,
+                shape: hash((&value.kind, length)),
+                content,
+                element_expiry,
+                is_vanishing,
+            });
         }
     }
     Ok(all)
 }
 
-/// Returns the hash of each value, and its expiry time.
+/// Returns the digest of each value, and its expiry time.
 async fn hash_contents(
     database: &mut Database<'_>,
     values: &[Value],
     depth: Depth,
     throttle: &Throttle,
-) -> Result<(Vec<Option<u64>>, Vec<i64>)> {
+) -> Result<(Vec<Option<Digest>>, Vec<i64>)> {
     let mut digests: Vec<Option<Digest>> = values.iter().map(|_| None).collect();
     let mut readers = Vec::new();
     for (value, digest) in values.iter().zip(&mut digests) {
@@ -96,10 +118,15 @@ async fn hash_contents(
             readers.iter_mut().zip(replies).map(|((value, pages, _), reply)| (*value, pages.handle_reply(reply)));
         let pages: Vec<_> = pages.collect();
         let (field_expiry, horizon_ms) = match depth {
-            Depth::Full { horizon_ms } => (value::field_expiry(database, &pages).await?, horizon_ms),
+            Depth::Full { horizon_ms } | Depth::Tolerant { horizon_ms } => {
+                (value::field_expiry(database, &pages).await?, horizon_ms)
+            }
             Depth::Sample => (vec![Vec::new(); pages.len()], 0),
         };
-        for (((value, _, digest), (_, page)), expiry) in readers.iter_mut().zip(pages).zip(field_expiry) {
+        for (((value, _, digest), (_, page)), mut expiry) in readers.iter_mut().zip(pages).zip(field_expiry) {
+            if matches!(depth, Depth::Tolerant { .. }) {
+                digest.take_expiry(&mut expiry, horizon_ms);
+            }
             digest.add_page(&value.kind, &page, &expiry, horizon_ms);
         }
         readers.retain(|(_, pages, _)| !pages.is_done);
@@ -114,8 +141,7 @@ async fn hash_contents(
             groups.hash(&mut digest.get_or_insert_default().ordered);
         }
     }
-    let hashes = digests.iter().map(|digest| digest.as_ref().map(Digest::finish)).collect();
-    Ok((hashes, expiry))
+    Ok((digests, expiry))
 }
 
 /// For each stream, a hash of its last ID and of its groups with their consumers and pending entries.
@@ -154,7 +180,7 @@ fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
             (value.bytes <= bytes_max.min(DOCUMENT_BYTES_MAX)).then_some(1)
         }
         _ if !value.has_pages() => None,
-        (_, Depth::Full { .. }) => Some(value.length),
+        (_, Depth::Full { .. } | Depth::Tolerant { .. }) => Some(value.length),
         (b"string", _) => Some(value.length.min(SAMPLE_BYTES)),
         (b"set" | b"hash", _) => (value.length <= SAMPLE_ELEMENTS).then_some(value.length),
         _ => Some(value.length.min(SAMPLE_ELEMENTS)),
@@ -164,6 +190,15 @@ fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
 impl Digest {
     fn finish(&self) -> u64 {
         self.ordered.finish() ^ self.unordered
+    }
+
+    /// Adds the times from the horizon on to the sum, and replaces them with one constant.
+    fn take_expiry(&mut self, times: &mut [i64], horizon_ms: i64) {
+        for time in times.iter_mut().filter(|time| **time >= horizon_ms) {
+            self.element_expiry.count += 1;
+            self.element_expiry.total_ms += i128::from(*time);
+            *time = i64::MAX;
+        }
     }
 
     fn add_page(&mut self, kind: &[u8], page: &[Frame], field_expiry: &[i64], horizon_ms: i64) {

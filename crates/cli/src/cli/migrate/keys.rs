@@ -30,7 +30,7 @@ const UNAVAILABLE: [&str; 9] =
     ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "BUSY"];
 
 /// One database of one server, or of all masters of a cluster. It must be dropped after an error.
-pub(super) struct Database<'a> {
+pub(in crate::cli) struct Database<'a> {
     session: &'a Session<'a>,
     pub(super) nodes: &'a [Node],
     pub(super) db: u16,
@@ -65,7 +65,7 @@ struct Link {
 
 /// Scans all servers of a database concurrently.
 #[derive(Default)]
-pub(super) struct Scan {
+pub(in crate::cli) struct Scan {
     /// The servers that have further pages. None before the first page.
     cursors: Option<Vec<Cursor>>,
     /// Holds at most one page of each server.
@@ -79,7 +79,7 @@ struct Cursor {
 }
 
 impl<'a> Database<'a> {
-    pub(super) fn new(session: &'a Session<'a>, nodes: &'a [Node], db: u16) -> Database<'a> {
+    pub(in crate::cli) fn new(session: &'a Session<'a>, nodes: &'a [Node], db: u16) -> Database<'a> {
         Database {
             session,
             nodes,
@@ -141,7 +141,7 @@ impl<'a> Database<'a> {
     }
 
     /// Runs the same command for each key.
-    pub(super) async fn each(&mut self, command: &'static str, keys: &[Bytes]) -> Result<Vec<Frame>> {
+    pub(in crate::cli) async fn each(&mut self, command: &'static str, keys: &[Bytes]) -> Result<Vec<Frame>> {
         for key in keys {
             self.push(command, key, &[]);
         }
@@ -207,7 +207,7 @@ impl Link {
 
 impl Scan {
     /// The next page of keys. None after the last page of the last server.
-    pub(super) async fn next(&mut self, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
+    pub(in crate::cli) async fn next(&mut self, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
         if self.pages.is_empty() {
             self.fetch_pages(database).await?;
         }
@@ -237,7 +237,7 @@ impl Scan {
 }
 
 /// The indexes of the databases that have keys.
-pub(super) fn databases(info: &Fields) -> impl Iterator<Item = u16> {
+pub(in crate::cli) fn databases(info: &Fields) -> impl Iterator<Item = u16> {
     info.databases().filter_map(|(db, _)| db.parse().ok())
 }
 

@@ -33,8 +33,11 @@ use super::output::{Outcome, counted, note};
 use super::session::{Options, Session, concurrently};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
+pub(super) use fingerprint::{Depth, Fingerprint, of as fingerprints};
+pub(super) use keys::{Database, Scan, databases};
 use layout::{COPY_HINT, Layout};
 use settings::Changes;
+pub(super) use throttle::Throttle;
 
 #[derive(Args)]
 pub(super) struct Arguments {

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep_until};
 const BURST: Duration = Duration::from_millis(50);
 const LARGE_VALUES_MAX: usize = 4;
 
-pub(super) struct Throttle {
+pub(in crate::cli) struct Throttle {
     bytes_per_second: Option<u64>,
     paid_until: Cell<Instant>,
     large_values: Semaphore,
 }
 
 impl Throttle {
-    pub(super) fn new(bytes_per_second: Option<u64>) -> Throttle {
+    pub(in crate::cli) fn new(bytes_per_second: Option<u64>) -> Throttle {
         Throttle {
             bytes_per_second,
             paid_until: Cell::new(Instant::now()),

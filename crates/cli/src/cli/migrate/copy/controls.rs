@@ -1,11 +1,10 @@
 //! The signals and the Enter key, with which the operator interrupts a copy or starts its verification.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::TICK;
-use crate::admin::{Result, bail};
+use crate::cli::signals::flag;
 
 pub(super) struct Controls {
     has_signal: Arc<AtomicBool>,
@@ -42,24 +41,4 @@ impl Controls {
     pub(super) fn should_verify(&self) -> bool {
         self.has_signal.load(Ordering::Relaxed) || self.has_enter.load(Ordering::Relaxed)
     }
-}
-
-/// Waits for an interrupting signal. Ctrl-Z interrupts too, because the source would keep buffering its changes for a
-/// suspended tool. Without a terminal, as under nohup, SIGHUP is ignored.
-pub(super) async fn interruption<T>() -> Result<T> {
-    let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
-    let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM, libc::SIGQUIT, libc::SIGTSTP]);
-    let is_hung_up = flag(&[libc::SIGHUP]);
-    while !(is_interrupted.load(Ordering::Relaxed) || has_terminal && is_hung_up.load(Ordering::Relaxed)) {
-        tokio::time::sleep(TICK).await;
-    }
-    bail!("interrupted")
-}
-
-fn flag(signals: &[libc::c_int]) -> Arc<AtomicBool> {
-    let flag = Arc::<AtomicBool>::default();
-    for signal in signals {
-        let _ = signal_hook::flag::register(*signal, flag.clone());
-    }
-    flag
 }

@@ -1,0 +1,113 @@
+//! The configuration of the private servers.
+
+use std::str::FromStr;
+
+use super::link::TOOL_USER;
+use crate::config::words::split_words;
+
+pub(super) const SOCKET: &str = "socket";
+pub(super) const RDB: &str = "dump.rdb";
+/// Denies what could stop a server or reach outside its directory. The rules hold for scripts too.
+const CLIENT_RULES: &str = "~* &* +@all -@admin -migrate";
+
+/// The beginnings of the directives that would open a port, reach another server or a file, or change the access rules.
+const RESERVED: [&str; 38] = [
+    "acl",
+    "append",
+    "audit",
+    "backup",
+    "bind",
+    "cluster-announce",
+    "cluster-bus",
+    "cluster-config-file",
+    "cluster-enabled",
+    "cluster-port",
+    "daemonize",
+    "dbfilename",
+    "dir",
+    "enable-",
+    "http-",
+    "include",
+    "logfile",
+    "master",
+    "maxmemory",
+    "pidfile",
+    "port",
+    "preload",
+    "primary",
+    "protected-mode",
+    "proxy-port",
+    "rdma-",
+    "rename-command",
+    "replicaof",
+    "requirepass",
+    "role",
+    "save",
+    "sentinel",
+    "slaveof",
+    "supervised",
+    "syslog-",
+    "tls-",
+    "unixsocket",
+    "user",
+];
+
+/// One line of a configuration file, from the command line.
+#[derive(Clone)]
+pub(super) struct Directive(String);
+
+impl FromStr for Directive {
+    type Err = String;
+
+    fn from_str(line: &str) -> Result<Directive, String> {
+        let words = split_words(line.as_bytes()).map_err(|_| "the quotes are unbalanced")?;
+        let [name, _, ..] = &words[..] else { return Err("expected a directive and its value".to_owned()) };
+        if line.contains(char::is_control) {
+            return Err("expected a single line".to_owned());
+        }
+        let name = String::from_utf8_lossy(name).to_lowercase();
+        if RESERVED.iter().any(|reserved| name.starts_with(reserved)) {
+            return Err(format!("the replay keeps its servers private, and does not allow {name}"));
+        }
+        Ok(Directive(line.to_owned()))
+    }
+}
+
+/// The passwords of one replay.
+pub(super) struct Passwords {
+    pub(super) tool: String,
+    /// For `default`, on TCP ports.
+    pub(super) client: String,
+}
+
+/// The ports of one node of the cluster.
+pub(super) struct Ports {
+    pub(super) ordinary: u16,
+    pub(super) bus: u16,
+    pub(super) proxy: u16,
+}
+
+pub(super) fn of_server(given: &[Directive], passwords: &Passwords) -> String {
+    let own = format!("port 0\nunixsocket {SOCKET}\nunixsocketperm 700\nuser default on nopass {CLIENT_RULES}\n");
+    common(given, passwords) + &own
+}
+
+pub(super) fn of_cluster_node(given: &[Directive], passwords: &Passwords, ports: &Ports) -> String {
+    let Ports { ordinary, bus, proxy } = ports;
+    let Passwords { tool, client } = passwords;
+    let own = format!(
+        "bind 127.0.0.1\nport {ordinary}\ncluster-port {bus}\nproxy-port {proxy}\ncluster-enabled yes\n\
+         cluster-bus-secret {tool}\ncluster-bus-require-auth yes\nmasteruser {TOOL_USER}\nmasterauth {tool}\n\
+         user default on >{client} {CLIENT_RULES}\n"
+    );
+    common(given, passwords) + &own
+}
+
+fn common(given: &[Directive], passwords: &Passwords) -> String {
+    let lines: String = given.iter().map(|Directive(line)| format!("{line}\n")).collect();
+    format!(
+        "{lines}save \"\"\nappendonly no\ndbfilename {RDB}\nmaxmemory 0\nmaxmemory-policy noeviction\ntimeout 0\n\
+         client-output-buffer-limit pubsub 0 0 0\nuser {TOOL_USER} on >{} ~* &* +@all\n",
+        passwords.tool
+    )
+}

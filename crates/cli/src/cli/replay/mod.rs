@@ -1,0 +1,130 @@
+//! `russet replay`: sends the commands of a MONITOR recording to two private servers, and compares their replies and
+//! data. It connects only to servers that it has started. Deliberately absent: any measurement of speed, and the
+//! recording's timing. Called by `subcommands`.
+
+mod choice;
+mod clients;
+mod data;
+mod deadlines;
+mod directives;
+mod exchange;
+mod expiry;
+mod line;
+mod link;
+mod memory;
+mod observer;
+mod player;
+mod realign;
+mod recording;
+mod referee;
+mod reply;
+mod report;
+mod request;
+mod scripts;
+mod servers;
+mod sorter;
+mod verdict;
+mod workspace;
+
+use std::path::PathBuf;
+use std::pin::pin;
+
+use clap::{Args, value_parser};
+use futures_util::future::select;
+
+use super::output::Outcome;
+use super::signals::interruption;
+use crate::admin::Result;
+use crate::server::table::CommandTable;
+use directives::Directive;
+use link::Target;
+use player::Player;
+use recording::Recording;
+use report::Report;
+use scripts::Scripts;
+use sorter::Sorter;
+use workspace::Workspace;
+
+/// The exit code if the replay has failed, or has checked nothing.
+pub(super) const FAILED: u8 = 2;
+pub(super) const EXIT_CODES: &str =
+    "Exit code: 0 no differences, 1 differences, 2 the replay failed or checked nothing.";
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// The output of MONITOR, or - for standard input
+    recording: PathBuf,
+    /// The server program that you run today
+    #[arg(long, value_name = "PROGRAM", default_value = "redis-server")]
+    reference: PathBuf,
+    /// The server program to compare with it [default: this Russet]
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "proxy")]
+    candidate: Option<PathBuf>,
+    /// Compare with the proxy port of a cluster of three masters
+    #[arg(long)]
+    proxy: bool,
+    /// Start both servers from a copy of this RDB file
+    #[arg(long, value_name = "FILE")]
+    rdb: Option<PathBuf>,
+    /// A directory of Lua scripts that the recording calls by EVALSHA
+    #[arg(long, value_name = "DIR")]
+    scripts: Option<PathBuf>,
+    /// A line for the reference's configuration, such as "databases 32"; can be repeated
+    #[arg(long, value_name = "LINE")]
+    reference_directive: Vec<Directive>,
+    /// A line for the candidate's configuration; can be repeated
+    #[arg(long, value_name = "LINE")]
+    candidate_directive: Vec<Directive>,
+    /// Print the arguments and replies of each difference, which may be secret
+    #[arg(long)]
+    show_values: bool,
+    /// How long a server may take for one command
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
+    timeout: u32,
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// One thing for each of the two servers.
+#[derive(Clone, Default)]
+struct Pair<T> {
+    reference: T,
+    candidate: T,
+}
+
+pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
+    let recording = Recording::open(&arguments.recording)?;
+    let scripts = Scripts::load(arguments.scripts.as_deref())?;
+    memory::require_space(arguments.rdb.as_deref())?;
+    // Each of these futures can end the replay. The first poll of `interruption` installs its signal handlers, before
+    // `replay` creates any file. Dropping `replay` removes its servers and files.
+    let interruption = pin!(interruption());
+    let shortage = pin!(memory::shortage());
+    let abort = pin!(async { select(interruption, shortage).await.factor_first().0 });
+    let replay = pin!(replay(arguments, recording, scripts));
+    select(abort, replay).await.factor_first().0
+}
+
+async fn replay(arguments: &Arguments, recording: Recording, scripts: Scripts) -> Result<Outcome> {
+    let mut workspace = Workspace::create()?;
+    let servers = servers::start(&mut workspace, arguments).await?;
+    let targets = servers.targets.clone();
+    let report = Report::new(arguments.show_values);
+    // Blocking sockets need the fewest system calls, and this thread stays free to handle an interruption.
+    let played = tokio::task::spawn_blocking(move || play(recording, scripts, targets, report)).await;
+    let played = played.map_err(|error| format!("the replay has stopped: {error}"))?;
+    let mut report = played.map_err(|error| workspace.explain(error))?;
+    report.memory = servers.used_memory().await?;
+    report.data = data::compare(&servers.targets, report.skew).await.map_err(|error| workspace.explain(error))?;
+    Ok(report.into_outcome())
+}
+
+fn play(mut recording: Recording, scripts: Scripts, targets: Pair<Target>, report: Report) -> Result<Report> {
+    let table = CommandTable::new(crate::commands::FAMILIES);
+    let mut sorter = Sorter::new(Player::connect(&table, targets, scripts, report)?);
+    while let Some(entry) = recording.next_entry()? {
+        sorter.handle(entry)?;
+    }
+    Ok(sorter.finish()?.referee.finish())
+}

@@ -1,0 +1,122 @@
+//! A recorded command, with what Russet's command table knows about it.
+
+use std::borrow::Cow;
+
+use crate::server::table::CommandTable;
+use crate::spec::{Categories, CommandInfo, Flags};
+
+/// Bounds the name of an unknown command, which the report prints.
+const NAME_BYTES_MAX: usize = 40;
+
+pub(super) struct Request<'t> {
+    pub(super) line_number: u64,
+    pub(super) db: u16,
+    pub(super) words: Vec<Vec<u8>>,
+    /// In lower case, and with its subcommand: `get`, `client|id`.
+    pub(super) name: Cow<'t, str>,
+    /// None for a command that Russet lacks.
+    pub(super) info: Option<&'static CommandInfo>,
+}
+
+/// One command, or the commands of a transaction.
+pub(super) struct Batch<'t> {
+    pub(super) requests: Vec<Request<'t>>,
+    /// The recorded EXEC or DISCARD.
+    pub(super) end: Option<Request<'t>>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) db: u16,
+    pub(super) name: Vec<u8>,
+}
+
+impl<'t> Request<'t> {
+    /// `words` must not be empty.
+    pub(super) fn new(table: &'t CommandTable, line_number: u64, db: u16, words: Vec<Vec<u8>>) -> Request<'t> {
+        let Some(container) = table.lookup(&words[0]) else {
+            let name = words[0][..words[0].len().min(NAME_BYTES_MAX)].to_ascii_lowercase().escape_ascii().to_string();
+            return Request { line_number, db, words, name: name.into(), info: None };
+        };
+        let subcommand = words.get(1).and_then(|word| table.lookup_sub(container, word));
+        let entry = table.entry(subcommand.unwrap_or(container));
+        Request { line_number, db, words, name: entry.full_name.as_str().into(), info: Some(entry.info()) }
+    }
+
+    pub(super) fn argv(&self) -> Vec<&[u8]> {
+        self.words.iter().map(Vec::as_slice).collect()
+    }
+
+    pub(super) fn byte_count(&self) -> usize {
+        self.words.iter().map(|word| word.len() + size_of::<Vec<u8>>()).sum()
+    }
+
+    /// The argument at an index, or an empty one.
+    pub(super) fn word(&self, index: usize) -> &[u8] {
+        self.words.get(index).map_or(&[], Vec::as_slice)
+    }
+
+    /// Is this keyword among the arguments after the first?
+    pub(super) fn has_option(&self, keyword: &str) -> bool {
+        self.words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
+    }
+
+    pub(super) fn has_flag(&self, flag: Flags) -> bool {
+        self.info.is_some_and(|info| info.flags.has(flag))
+    }
+
+    pub(super) fn is_script(&self) -> bool {
+        matches!(&*self.name, "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro")
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        self.info.is_none() || self.has_flag(Flags::WRITE) || self.is_script()
+    }
+
+    pub(super) fn may_block(&self) -> bool {
+        self.info.is_some_and(|info| info.all_categories().has(Categories::BLOCKING))
+    }
+
+    /// The first argument of an unknown command counts as its key.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        let key_at = |index: usize| Some(Key { db: self.db, name: self.words.get(index)?.clone() });
+        let Some(info) = self.info else { return Vec::from_iter(key_at(1)) };
+        let argv = self.argv();
+        let mut keys = Vec::new();
+        for spec in info.keys {
+            keys.extend(spec.positions(&argv).unwrap_or_default().into_iter().filter_map(key_at));
+        }
+        if self.name == "sort" {
+            let store = self.words.iter().skip(2).position(|word| word.eq_ignore_ascii_case(b"store"));
+            keys.extend(store.and_then(|position| key_at(position + 3)));
+        }
+        keys
+    }
+}
+
+impl<'t> Batch<'t> {
+    pub(super) fn single(request: Request<'t>) -> Batch<'t> {
+        Batch { requests: vec![request], end: None }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        self.requests.iter().any(Request::may_write)
+    }
+
+    pub(super) fn selects(&self) -> bool {
+        self.requests.iter().any(|request| request.name == "select")
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.requests.iter().flat_map(Request::keys)
+    }
+
+    /// The command that ends the transaction. A blocking command is sent in one too, because it cannot block there.
+    pub(super) fn end_command(&self) -> Option<&[u8]> {
+        match (&self.end, &self.requests[..]) {
+            (Some(end), _) => Some(end.word(0)),
+            (None, [request]) if request.may_block() && !request.name.starts_with("wait") => Some(b"EXEC"),
+            (None, _) => None,
+        }
+    }
+}
