@@ -162,3 +162,25 @@ fn the_proxy_ports_refusals_are_listed_and_do_not_spread() {
         assert!(report["commands"][command]["refusal"]["message"].to_string().contains(remedy), "{report:#}");
     }
 }
+
+#[test]
+fn a_refusal_is_the_only_difference_that_it_causes() {
+    let site = Site::of(
+        "a MULTI \n a RENAME a a \n a SET b 1 \n a EXEC \n a SET a 1 \n a COPY a b DB 1 \n a/1 GET b \n a COPY a b DB 99
+         a MULTI \n a FLUSHDB \n a SET b 2 \n a EXEC \n a MGET a b \n a EVAL return_redis.call('incr',ARGV[1]) 1 a d",
+    );
+    let report = site.report("--proxy", 1);
+    assert_eq!(report["keys"]["different"], 0, "{report:#}");
+    let commands = report["commands"].as_object().expect("commands");
+    assert!(commands.values().all(|tally| tally["first_difference"].is_null()), "{report:#}");
+    // The keys `a` and `d` have different slots of one master.
+    assert!(commands["eval"]["refusal"]["message"].to_string().contains("share a slot"), "{report:#}");
+}
+
+#[test]
+fn keys_that_expire_out_of_sight_cause_no_difference() {
+    let round =
+        "a HSETEX hash PX 2 FIELDS 1 field 1 \n a KEYS * \n a SET weight:a 1 PX 2 \n a SORT list ALPHA GET weight:*
+                 a SET key 1 PX 2 \n a MOVE key 1 \n a/1 INCR key \n a/1 DEL key \n";
+    Site::of(&format!("a RPUSH list a\n{}", round.repeat(200))).report("", 0);
+}

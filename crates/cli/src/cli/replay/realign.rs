@@ -4,9 +4,11 @@
 use super::Pair;
 use super::expiry::{MISSING, PERSISTENT};
 use super::link::{Link, Target};
-use super::request::Key;
+use super::request::{Key, Request};
 use super::verdict::is_permutation;
 use crate::admin::Result;
+use crate::base::number::parse_u64;
+use crate::base::pinned::PinnedDatabases;
 
 /// A larger key is deleted on both servers, because copying it again and again would take too long.
 const COPY_BYTES_MAX: i64 = 1 << 20;
@@ -15,15 +17,18 @@ const COPY_BYTES_MAX: i64 = 1 << 20;
 pub(super) struct Aligner {
     pub(super) links: Pair<Link>,
     db: u16,
+    database_count: u64,
     pub(super) copied_count: u64,
     pub(super) deleted_count: u64,
 }
 
 impl Aligner {
     pub(super) fn connect(targets: &Pair<Target>) -> Result<Aligner> {
-        let reference = targets.reference.connect_as_tool()?;
+        let mut reference = targets.reference.connect_as_tool()?;
+        let databases = reference.require(&[b"CONFIG", b"GET", b"databases"])?.field("databases");
+        let database_count = databases.and_then(|count| parse_u64(count.text())).unwrap_or(u64::MAX);
         let candidate = targets.candidate.connect_as_tool()?;
-        Ok(Aligner { links: Pair { reference, candidate }, db: 0, copied_count: 0, deleted_count: 0 })
+        Ok(Aligner { links: Pair { reference, candidate }, db: 0, database_count, copied_count: 0, deleted_count: 0 })
     }
 
     pub(super) fn realignment_count(&self) -> u64 {
@@ -32,6 +37,10 @@ impl Aligner {
 
     /// Is the key known to be the same on both servers? Its TTLs may differ by `tolerance_ms`.
     pub(super) fn is_aligned(&mut self, key: &Key, tolerance_ms: i64) -> Result<bool> {
+        // The destination of a failed MOVE or COPY can be in a database that does not exist.
+        if u64::from(key.db) >= self.database_count {
+            return Ok(true);
+        }
         let Pair { reference, candidate } = self.ttls(key)?;
         if reference < 0 || candidate < 0 {
             if reference != candidate || reference == MISSING {
@@ -70,6 +79,20 @@ impl Aligner {
             self.deleted_count += 1;
         }
         Ok(())
+    }
+
+    /// Repeats a FLUSHDB or FLUSHALL that only one server may have executed.
+    pub(super) fn flush(&mut self, request: &Request<'_>) -> Result<()> {
+        self.select(request.db)?;
+        self.links.reference.call(&request.argv())?;
+        self.links.candidate.call(&request.argv()).map(drop)
+    }
+
+    pub(super) fn pinned_databases(&mut self) -> Result<PinnedDatabases> {
+        const DIRECTIVE: &str = "cluster-pinned-databases";
+        let reply = self.links.candidate.require(&[b"CONFIG", b"GET", DIRECTIVE.as_bytes()])?;
+        let value = reply.field(DIRECTIVE).map(|value| value.text().to_vec()).unwrap_or_default();
+        Ok(PinnedDatabases::parse(&value).unwrap_or_default())
     }
 
     /// Does the reference list the fields of this hash in an order that other servers need not have?

@@ -18,12 +18,16 @@ use super::realign::Aligner;
 use super::reply::Reply;
 use super::report::Report;
 use super::request::{Batch, Key, Request};
-use super::verdict::{Page, Reason, Verdict, differs_only_in_ttls, has_same_scalars, is_refusal, judge};
+use super::verdict::{Page, Reason, Verdict, differs_only_in_ttls, is_refusal, judge};
 use crate::admin::Result;
 use crate::base::crc::crc64;
+use crate::base::pinned::PinnedDatabases;
 
 /// How long Redis usually takes to delete an expired field that no command reads. HLEN counts it until then.
 const FIELD_DELETION_MS: i64 = 300;
+/// Replaces the reply of a script whose keys were on one master only by chance.
+const SLOTS_REFUSAL: &[u8] =
+    b"-ERR The keys of a script must share a slot on the proxy port. Use a hash tag or a pinned database\r\n";
 /// The bounds of `Referee::earlier_writes`.
 const SCRIPTS_MAX: usize = 1000;
 const KEYS_PER_SCRIPT_MAX: usize = 16;
@@ -38,7 +42,10 @@ pub(super) struct Referee {
     /// Some keys that each script has written, by a hash of its name. Only the reference is observed, and a script in
     /// doubt may have taken another branch on the candidate.
     earlier_writes: BTreeMap<u64, BTreeSet<Key>>,
-    is_proxy: bool,
+    /// Whether any field has been given a TTL.
+    has_field_ttls: bool,
+    /// The pinned databases of the cluster, if the candidate is a proxy port.
+    proxy: Option<PinnedDatabases>,
 }
 
 /// What happened to a batch.
@@ -62,14 +69,17 @@ struct Ruling {
 
 impl Referee {
     pub(super) fn connect(targets: &Pair<Target>, report: Report) -> Result<Referee> {
+        let mut aligner = Aligner::connect(targets)?;
+        let proxy = if targets.candidate.is_proxy() { Some(aligner.pinned_databases()?) } else { None };
         Ok(Referee {
             report,
-            aligner: Aligner::connect(targets)?,
+            aligner,
             expiry: Expiry::default(),
             field_deadlines: Deadlines::default(),
             key_deadlines: Deadlines::default(),
             earlier_writes: BTreeMap::new(),
-            is_proxy: targets.candidate.is_proxy(),
+            has_field_ttls: false,
+            proxy,
         })
     }
 
@@ -91,7 +101,16 @@ impl Referee {
         let transaction_doubt = self.record_end(batch, round, !doubts.is_empty());
         let mut rulings = Vec::with_capacity(batch.requests.len());
         for (index, request) in batch.requests.iter().enumerate() {
-            let ruling = self.rule(request, replies_at(batch, round, index), round, &doubts, transaction_doubt)?;
+            let mut replies = replies_at(batch, round, index);
+            if let Some(replies) = replies.as_mut().filter(|_| self.spans_slots(request, &round.calls))
+                && !is_refusal(&replies.candidate)
+            {
+                replies.candidate = Reply::new(SLOTS_REFUSAL);
+            }
+            if transaction_doubt.is_some() && matches!(&*request.name, "flushdb" | "flushall") {
+                self.aligner.flush(request)?;
+            }
+            let ruling = self.rule(request, replies, round, &doubts, transaction_doubt)?;
             // The later commands of a transaction may have read these keys.
             if let Some((keys, reason)) = &ruling.suspects {
                 doubts.extend(keys.iter().map(|key| (key.clone(), *reason)));
@@ -169,6 +188,7 @@ impl Referee {
                 self.key_deadlines.insert(&key_at(1), deadline);
             }
         }
+        self.has_field_ttls |= !self.field_deadlines.is_empty();
         if has_set_ttl {
             self.expiry.note_write(elapsed);
         }
@@ -188,7 +208,8 @@ impl Referee {
         self.report.add_equal("multi");
         self.report.add(end, verdict, &replies);
         // A command that one server rejects aborts the whole transaction there.
-        let rejects = |reply: &Option<Reply>| reply.as_ref().is_some_and(|reply| self.is_proxy && is_refusal(reply));
+        let rejects =
+            |reply: &Option<Reply>| reply.as_ref().is_some_and(|reply| self.proxy.is_some() && is_refusal(reply));
         divergence(verdict).or(candidate.replies.iter().any(rejects).then_some(Reason::AbortedTransaction))
     }
 
@@ -215,13 +236,13 @@ impl Referee {
         let verdict = match &replies {
             None => Verdict::Unchecked(Reason::AbortedTransaction),
             Some(replies) => match self.judge(request, replies, self.expiry.tolerance_ms(round.timing.elapsed)) {
-                Verdict::Different => excuse(self.reconsider(request, replies, round)?, doubt),
+                Verdict::Different => excuse(self.reconsider(request, replies, round, doubt)?, doubt),
                 verdict => verdict,
             },
         };
-        let has_ties = request.name == "sort" && request.has_option("by");
+        let may_store_differently = request.name == "sort" && has_patterns(request);
         let own_divergence = divergence(verdict).filter(|_| replies.is_some());
-        let reason = doubt.or(own_divergence).or(transaction_doubt).or(has_ties.then_some(Reason::Varies));
+        let reason = doubt.or(own_divergence).or(transaction_doubt).or(may_store_differently.then_some(Reason::Varies));
         let earlier_writes =
             if request.is_script() { self.note_writes(request, &round.calls) } else { BTreeSet::new() };
         let suspects = reason.filter(|_| request.may_write()).map(|reason| {
@@ -229,6 +250,15 @@ impl Referee {
             (request.keys().into_iter().chain(observed).chain(earlier_writes).collect(), reason)
         });
         Ok(Ruling { verdict, replies, suspects })
+    }
+
+    /// Is this a script whose keys a cluster can place on different masters?
+    fn spans_slots(&self, request: &Request<'_>, calls: &Calls) -> bool {
+        let Some(pinned) = self.proxy.as_ref().filter(|_| request.is_script()) else { return false };
+        let declared = request.keys();
+        let mut slots = declared.iter().chain(&calls.used_keys).map(|key| pinned.slot_in(key.db, &key.name));
+        let first = slots.next();
+        slots.any(|slot| Some(slot) != first)
     }
 
     /// Have the scripts read anything that differs between correct servers?
@@ -262,25 +292,33 @@ impl Referee {
     }
 
     fn judge(&self, request: &Request<'_>, replies: &Pair<Reply>, tolerance_ms: i64) -> Verdict {
-        if self.is_proxy && is_refusal(&replies.candidate) && replies.reference != replies.candidate {
+        if self.proxy.is_some() && is_refusal(&replies.candidate) && replies.reference != replies.candidate {
             return Verdict::Refused;
         }
         judge(request, replies, tolerance_ms)
     }
 
     /// Looks for an innocent cause of a difference that the command's own keys do not show.
-    fn reconsider(&mut self, request: &Request<'_>, replies: &Pair<Reply>, round: &Round) -> Result<Verdict> {
+    fn reconsider(
+        &mut self,
+        request: &Request<'_>,
+        replies: &Pair<Reply>,
+        round: &Round,
+        doubt: Option<Reason>,
+    ) -> Result<Verdict> {
         if replies.reference.is_error() || replies.candidate.is_error() {
             return Ok(Verdict::Different);
         }
         let tolerance_ms = self.expiry.tolerance_ms(round.timing.elapsed);
         if request.is_script() {
-            return Ok(reconsider_script(replies, &round.calls, tolerance_ms));
+            return Ok(reconsider_script(replies, &round.calls, doubt, tolerance_ms));
         }
         let has_expired = match &*request.name {
             // A server counts an expired key until it has deleted it.
-            "dbsize" => self.aligner.has_used_expiry()?,
-            "keys" | "scan" => self.differs_only_in_expiring_keys(request, replies, tolerance_ms)?,
+            "dbsize" => self.has_used_expiry()?,
+            // The patterns name keys whose TTLs are unknown.
+            "sort" | "sort_ro" if has_patterns(request) => self.has_used_expiry()?,
+            "keys" | "scan" => self.differs_only_in_expiring_keys(request, replies, round.timing)?,
             _ => false,
         };
         Ok(if has_expired { Verdict::Unchecked(Reason::Expiry) } else { Verdict::Different })
@@ -290,18 +328,28 @@ impl Referee {
         &mut self,
         request: &Request<'_>,
         replies: &Pair<Reply>,
-        tolerance_ms: i64,
+        timing: Timing,
     ) -> Result<bool> {
+        let tolerance_ms = self.expiry.tolerance_ms(timing.elapsed);
         let pages = [&replies.reference, &replies.candidate].map(|reply| Page::of(request, reply));
         let [Some(reference), Some(candidate)] = &pages else { return Ok(false) };
         for name in [reference.missing(candidate), candidate.missing(reference)].concat() {
-            let ttls = self.aligner.ttls(&Key { db: request.db, name: Reply::new(name).text().to_vec() })?;
+            let key = Key { db: request.db, name: Reply::new(name).text().to_vec() };
+            // A key disappears with its last field.
+            if self.field_deadlines.has_any(&key, i64::MIN..=timing.start_unix_ms + tolerance_ms) {
+                continue;
+            }
+            let ttls = self.aligner.ttls(&key)?;
             let is_expiring = |ttl: i64| ttl == MISSING || ttl != PERSISTENT && ttl <= tolerance_ms;
             if !is_expiring(ttls.reference) || !is_expiring(ttls.candidate) {
                 return Ok(false);
             }
         }
-        self.aligner.has_used_expiry()
+        self.has_used_expiry()
+    }
+
+    fn has_used_expiry(&mut self) -> Result<bool> {
+        Ok(self.has_field_ttls || self.aligner.has_used_expiry()?)
     }
 
     /// Realigns the streams with generated IDs, and the suspects that differ. Returns those suspects.
@@ -342,17 +390,22 @@ impl Referee {
     }
 }
 
+fn has_patterns(sort: &Request<'_>) -> bool {
+    sort.has_option("by") || sort.has_option("get")
+}
+
 fn ttls_before(round: &Round, position: usize) -> Pair<i64> {
     let Pair { reference, candidate } = &round.exchanges;
     Pair { reference: reference.ttls_before[position], candidate: candidate.ttls_before[position] }
 }
 
-fn reconsider_script(replies: &Pair<Reply>, calls: &Calls, tolerance_ms: i64) -> Verdict {
-    let is_reordered = !calls.listed_hashes.is_empty() && has_same_scalars(replies);
+fn reconsider_script(replies: &Pair<Reply>, calls: &Calls, doubt: Option<Reason>, tolerance_ms: i64) -> Verdict {
     let has_skewed_ttls = !calls.timed_keys.is_empty() && differs_only_in_ttls(replies, tolerance_ms);
-    if is_reordered || has_skewed_ttls {
+    let has_own_id = !calls.generated_keys.is_empty() && has_generated_id(replies.reference.encoded());
+    if has_skewed_ttls && doubt.is_some() {
         Verdict::Equal
-    } else if !calls.generated_keys.is_empty() && has_generated_id(replies.reference.encoded()) {
+    } else if has_skewed_ttls || has_own_id {
+        // In Redis 7.0, even a TTL that the script has set itself decreases while the script runs.
         Verdict::Unchecked(Reason::VaryingScript)
     } else {
         Verdict::Different
@@ -362,7 +415,10 @@ fn reconsider_script(replies: &Pair<Reply>, calls: &Calls, tolerance_ms: i64) ->
 /// The replies to one request. None if a recorded transaction was aborted, and not because of this request.
 fn replies_at(batch: &Batch<'_>, round: &Round, index: usize) -> Option<Pair<Reply>> {
     let Pair { reference, candidate } = &round.exchanges;
-    let is_rejected = |exchange: &Exchange| exchange.replies[index].as_ref().is_some_and(Reply::is_error);
+    // An error in a transaction that was executed has not aborted it.
+    let is_rejected = |exchange: &Exchange| {
+        [&exchange.replies[index], &exchange.end].iter().all(|reply| reply.as_ref().is_some_and(Reply::is_error))
+    };
     let is_executed = reference.replies[index].is_some() && candidate.replies[index].is_some();
     if batch.end.is_some() && !is_executed && !is_rejected(reference) && !is_rejected(candidate) {
         return None;

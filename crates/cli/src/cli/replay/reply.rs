@@ -118,6 +118,9 @@ impl Reply {
 
     /// The encoded reply around the first byte in which it differs from `other`.
     pub(super) fn show_beside(&self, other: &Reply) -> String {
+        if self.is_too_large() {
+            return self.describe();
+        }
         let common_length = self.0.iter().zip(&other.0).take_while(|(own, other)| own == other).count();
         match common_length.checked_sub(SHOWN_BYTES_MAX / 2) {
             Some(start @ 1..) => format!("...{}", excerpt(&self.0[start..])),

@@ -86,11 +86,23 @@ impl<'t> Request<'t> {
         for spec in info.keys {
             keys.extend(spec.positions(&argv).unwrap_or_default().into_iter().filter_map(key_at));
         }
-        if self.name == "sort" {
-            let store = self.words.iter().skip(2).position(|word| word.eq_ignore_ascii_case(b"store"));
-            keys.extend(store.and_then(|position| key_at(position + 3)));
-        }
+        keys.extend(self.destination());
         keys
+    }
+
+    /// The key that the request writes, if no key specification describes it.
+    fn destination(&self) -> Option<Key> {
+        let value_of = |keyword: &[u8], first_option: usize| {
+            let offset = self.words.iter().skip(first_option).position(|word| word.eq_ignore_ascii_case(keyword))?;
+            self.words.get(first_option + offset + 1)
+        };
+        let parse_db = |word: &[u8]| str::from_utf8(word).ok()?.parse().ok();
+        match &*self.name {
+            "sort" => Some(Key { db: self.db, name: value_of(b"store", 2)?.clone() }),
+            "move" => Some(Key { db: parse_db(self.word(2))?, name: self.word(1).to_vec() }),
+            "copy" => Some(Key { db: parse_db(value_of(b"db", 3)?)?, name: self.word(2).to_vec() }),
+            _ => None,
+        }
     }
 }
 

@@ -137,7 +137,9 @@ impl Starter<'_> {
         let mut deadline = Deadline::after(START_SECONDS);
         loop {
             if self.workspace.exit_status(name).is_some() {
-                return Err(self.workspace.explain(Error::from(format!("the {name} did not start"))));
+                let error = self.workspace.explain(Error::from(format!("the {name} did not start")));
+                let hint = "The file of --rdb may be damaged, or too new for that server; try `russet check-rdb`.";
+                return Err(if self.arguments.rdb.is_some() { error.with_hint(hint) } else { error });
             }
             match query(target, &["INFO", "persistence"]).await {
                 Ok(info) if info.number("loading") == 0 => return Ok(()),

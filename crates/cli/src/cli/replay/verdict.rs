@@ -273,7 +273,7 @@ pub(super) fn is_permutation(one: &Reply, other: &Reply, width: usize) -> bool {
     one.is_aggregate() && one.kind() == other.kind() && digest(one) == digest(other)
 }
 
-pub(super) fn has_same_scalars(replies: &Pair<Reply>) -> bool {
+fn has_same_scalars(replies: &Pair<Reply>) -> bool {
     scalars(&replies.reference) == scalars(&replies.candidate)
 }
 
@@ -297,7 +297,9 @@ fn is_same_number(one: &Reply, other: &Reply, precision: f64) -> bool {
     // Large integers can round to the same double, but they may be members.
     let is_integer = |reply: &Reply| reply.text().iter().all(|byte| byte.is_ascii_digit() || *byte == b'-');
     let are_integers = is_integer(one) && is_integer(other);
-    let is_long = |reply: &Reply| reply.text().len() >= FULL_PRECISION_DIGITS || reply.text().contains(&b'e');
+    let is_long = |reply: &Reply| {
+        reply.text().len() >= FULL_PRECISION_DIGITS || reply.text().windows(2).any(|pair| matches!(pair, b"e+" | b"e-"))
+    };
     !are_integers
         && (is_long(one) || is_long(other))
         && (one_number - other_number).abs() <= precision * one_number.abs()
