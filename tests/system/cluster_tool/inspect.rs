@@ -26,7 +26,9 @@ fn check_reports_each_problem_with_its_severity() {
         assert!(report.contains(finding) && !report.contains("hunter2"), "{finding}: {report}");
     }
     for text in [report, lab.ok("cluster status @0")] {
-        assert!(text.contains("russet-4.russet") && text.lines().all(|line| line.len() <= 80), "{text}");
+        // A command stays on one line, so that it can be copied.
+        let fits = |line: &str| line.len() <= 80 || line.trim_start().starts_with('`');
+        assert!(text.contains("russet-4.russet") && text.lines().all(fits), "{text}");
     }
     lab.fails("ping @4 --ready", "not in sync");
     lab.fails("cluster failover @1 --yes", "no connected replica");

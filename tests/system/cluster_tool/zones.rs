@@ -331,6 +331,9 @@ fn a_repair_with_two_replicas_meets_min_sync_replicas_throughout() {
     let writes = Writes::start(&lab, "set:");
     assert_eq!(lab.json(REPAIR)["moved_replicas"], 3);
     writes.verify();
+    // Each shard now keeps one node without its master's zone, which is too few for these directives.
+    lab.fails("cluster check @0 --survive zone", "stops the writes of the shard");
+    lab.ok("cluster call @0 CONFIG SET min-sync-replicas 0 min-replicas-to-write 0");
     lab.ok(SURVIVES);
 }
 
