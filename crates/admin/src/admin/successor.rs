@@ -31,7 +31,7 @@ pub fn unsynced_warning(replica: &Node) -> Option<String> {
     (!has_synced(replica)).then_some(warning)
 }
 
-/// What to do about a lost master whose replica cannot be elected. `obstacle` says why it cannot.
+/// The remedy for a lost master whose replica cannot be elected. `obstacle` says why it cannot.
 pub fn takeover_advice(obstacle: &str, replica: &Node) -> String {
     let caution = unsynced_warning(replica).map(|warning| warning + " ").unwrap_or_default();
     format!(

@@ -1,4 +1,4 @@
-//! What a check reports.
+//! The findings of a check, with their codes and severities.
 
 use serde::Serialize;
 

@@ -52,7 +52,7 @@ const RESERVED: [&str; 38] = [
     "user",
 ];
 
-/// One line of a configuration file, from the command line.
+/// A line of a configuration file, from the command line.
 #[derive(Clone)]
 pub(super) struct Directive(String);
 
