@@ -86,12 +86,12 @@ impl Checker<'_> {
         }
         let address = &node.address;
         let own_period = config.number("repl-ping-replica-period");
+        let master = all.iter().find(|other| node.member.master_id.as_deref() == Some(other.node.id()));
         // Outside a cluster, the messages of sentinels may keep the link busy.
-        let master = all
-            .iter()
-            .filter(|_| self.is_cluster)
-            .find(|other| node.member.master_id.as_deref() == Some(other.node.id()));
-        let master_period = master.map_or(0, |master| master.config.number("repl-ping-replica-period"));
+        let master_period = match master {
+            Some(master) if self.is_cluster => master.config.number("repl-ping-replica-period"),
+            _ => 0,
+        };
         if (1..=own_period.max(master_period)).contains(&config.number("repl-timeout")) {
             let message = format!("replica {address} disconnects whenever its master is idle");
             self.add(Warning, "no-failover", message, "Raise repl-timeout above repl-ping-replica-period.");

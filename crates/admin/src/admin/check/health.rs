@@ -72,7 +72,10 @@ impl Checker<'_> {
     /// Keys with a TTL are left out, because the servers delete them at different times.
     fn deleted_keys(&mut self, replica: &Node) {
         let is_writable = replica.info.text("slave_read_only") == "0";
-        let Some(master) = self.survey.master_of(replica).filter(|_| is_writable) else { return };
+        if !is_writable {
+            return;
+        }
+        let Some(master) = self.survey.master_of(replica) else { return };
         let is_current = master.info.text("master_repl_offset") == replica.info.text("slave_repl_offset");
         let persistent_keys =
             |node: &Node| node.info.key_count().saturating_sub(node.info.evictable_keys("volatile", ""));

@@ -102,7 +102,8 @@ impl Referee {
         let mut rulings = Vec::with_capacity(batch.requests.len());
         for (index, request) in batch.requests.iter().enumerate() {
             let mut replies = replies_at(batch, round, index);
-            if let Some(replies) = replies.as_mut().filter(|_| self.spans_slots(request, &round.calls))
+            if let Some(replies) = &mut replies
+                && self.spans_slots(request, &round.calls)
                 && !is_refusal(&replies.candidate)
             {
                 replies.candidate = Reply::new(SLOTS_REFUSAL);
@@ -224,8 +225,11 @@ impl Referee {
     ) -> Result<Ruling> {
         let mut doubt = None;
         if !doubts.is_empty() {
-            let observed = round.calls.used_keys.iter().filter(|_| request.is_script());
-            doubt = request.keys().iter().chain(observed).find_map(|key| doubts.get(key).copied());
+            let mut keys = request.keys();
+            if request.is_script() {
+                keys.extend(round.calls.used_keys.iter().cloned());
+            }
+            doubt = keys.iter().find_map(|key| doubts.get(key).copied());
         }
         if request.is_script() && doubt.is_none() && self.is_varying(round)? {
             // No time or order makes a script fail on only one server.
@@ -241,20 +245,29 @@ impl Referee {
             },
         };
         let may_store_differently = request.name == "sort" && has_patterns(request);
-        let own_divergence = divergence(verdict).filter(|_| replies.is_some());
+        let own_divergence = if replies.is_some() { divergence(verdict) } else { None };
         let reason = doubt.or(own_divergence).or(transaction_doubt).or(may_store_differently.then_some(Reason::Varies));
         let earlier_writes =
             if request.is_script() { self.note_writes(request, &round.calls) } else { BTreeSet::new() };
-        let suspects = reason.filter(|_| request.may_write()).map(|reason| {
-            let observed = round.calls.written_keys.iter().filter(|_| request.is_script()).cloned();
-            (request.keys().into_iter().chain(observed).chain(earlier_writes).collect(), reason)
-        });
+        let mut suspects = None;
+        if let Some(reason) = reason
+            && request.may_write()
+        {
+            let mut keys = request.keys();
+            if request.is_script() {
+                keys.extend(round.calls.written_keys.iter().cloned());
+            }
+            suspects = Some((keys.into_iter().chain(earlier_writes).collect(), reason));
+        }
         Ok(Ruling { verdict, replies, suspects })
     }
 
     /// Is this a script whose keys a cluster can place on different masters?
     fn spans_slots(&self, request: &Request<'_>, calls: &Calls) -> bool {
-        let Some(pinned) = self.proxy.as_ref().filter(|_| request.is_script()) else { return false };
+        let Some(pinned) = &self.proxy else { return false };
+        if !request.is_script() {
+            return false;
+        }
         let declared = request.keys();
         let mut slots = declared.iter().chain(&calls.used_keys).map(|key| pinned.slot_in(key.db, &key.name));
         let first = slots.next();
