@@ -1,6 +1,8 @@
 //! Queries every node of a cluster. A node is the authority on its own role and slots; for an unreachable node, the seed
 //! node's view is used. The nodes reply at slightly different times.
 
+use std::num::NonZeroU16;
+
 use futures_util::future::join_all;
 
 use super::address::Address;
@@ -29,6 +31,13 @@ pub struct Node {
     pub view: Vec<Member>,
     /// Running atomic slot migrations.
     pub migrations: Vec<Migration>,
+}
+
+/// A line `slaveN` of a master's INFO.
+pub(super) struct ReplicaLine {
+    pub(super) address: Address,
+    pub(super) is_online: bool,
+    pub(super) lag_seconds: u64,
 }
 
 impl Survey {
@@ -231,12 +240,13 @@ impl Node {
 
     /// The addresses that INFO lists for the replicas that have completed their sync.
     pub fn online_replicas(&self) -> Vec<Address> {
-        let parse = |line: &String| {
-            let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
-            let address = Address { host: field("ip=")?.to_owned(), port: field("port=")?.parse().ok()? };
-            (field("state=")? == "online" && address.port != 0).then_some(address)
-        };
-        (0..).map_while(|index| self.info.0.get(&format!("slave{index}"))).filter_map(parse).collect()
+        self.replica_lines().filter(|replica| replica.is_online).map(|replica| replica.address).collect()
+    }
+
+    /// The replicas that INFO lists. Those without a port, such as backup tools, are omitted.
+    pub(super) fn replica_lines(&self) -> impl Iterator<Item = ReplicaLine> {
+        let lines = (0..).map_while(|index| self.info.0.get(&format!("slave{index}")));
+        lines.filter_map(|line| ReplicaLine::parse(line))
     }
 
     /// The server's name and version.
@@ -257,5 +267,17 @@ impl Node {
             ("Redis", [8, (4..), ..] | [(9..), ..]) => Some(Dialect::Redis),
             _ => None,
         }
+    }
+}
+
+impl ReplicaLine {
+    fn parse(line: &str) -> Option<ReplicaLine> {
+        let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
+        let port: NonZeroU16 = field("port=")?.parse().ok()?;
+        Some(ReplicaLine {
+            address: Address { host: field("ip=")?.to_owned(), port: port.get() },
+            is_online: field("state=") == Some("online"),
+            lag_seconds: field("lag=").and_then(|seconds| seconds.parse().ok()).unwrap_or(0),
+        })
     }
 }

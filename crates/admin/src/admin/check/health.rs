@@ -90,16 +90,10 @@ impl Checker<'_> {
     /// A link that loses all packets counts as up until `repl-timeout`, but its replica acknowledges every second.
     fn silent_replicas(&mut self, master: &Node) {
         // After a reboot of its host, a replica's old connection remains listed beside its new one.
-        let mut silence_by_replica: BTreeMap<String, u64> = BTreeMap::new();
-        for line in (0..).map_while(|index| master.info.0.get(&format!("slave{index}"))) {
-            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name)).unwrap_or_default();
-            // A backup tool has no port.
-            if field("state=") == "online" && field("port=") != "0" {
-                let seconds = field("lag=").parse().unwrap_or(0);
-                let shortest =
-                    silence_by_replica.entry(format!("{}:{}", field("ip="), field("port="))).or_insert(seconds);
-                *shortest = seconds.min(*shortest);
-            }
+        let mut silence_by_replica = BTreeMap::new();
+        for replica in master.replica_lines().filter(|replica| replica.is_online) {
+            let shortest = silence_by_replica.entry(replica.address).or_insert(replica.lag_seconds);
+            *shortest = replica.lag_seconds.min(*shortest);
         }
         for (replica, seconds) in silence_by_replica.into_iter().filter(|(_, seconds)| *seconds >= SILENCE_SECONDS_MAX)
         {

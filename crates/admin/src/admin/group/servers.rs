@@ -68,11 +68,8 @@ pub(in crate::admin) async fn survey_alone(client: &Client, address: &Address) -
 /// The addresses of a server's direct replicas, also of those in a full sync. Backup tools have no port, and are
 /// omitted.
 pub fn listed_replicas(node: &Node) -> Vec<Address> {
-    let parse = |line: &String| {
-        let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
-        reported_address(&node.address, field("ip=")?, field("port=")?)
-    };
-    (0..).map_while(|index| node.info.0.get(&format!("slave{index}"))).filter_map(parse).collect()
+    let addresses = node.replica_lines().map(|replica| replica.address);
+    addresses.filter_map(|listed| reported_address(&node.address, &listed.host, &listed.port.to_string())).collect()
 }
 
 fn listed_master(node: &Node) -> Option<Address> {
