@@ -1,6 +1,6 @@
 //! An encoded reply in RESP2 or RESP3.
 
-use russet_server::internal::frame::{Scanner, text};
+use russet_server::internal::frame::{elements, text};
 
 use crate::base::number::parse_i64;
 use crate::cli::output::counted;
@@ -88,9 +88,7 @@ impl Reply {
 
     /// Like `elements`, but without copies.
     pub(super) fn encoded_elements(&self) -> impl Iterator<Item = &[u8]> {
-        let header_end = memchr::memchr(b'\n', &self.0).filter(|_| self.is_aggregate());
-        let mut rest = header_end.map_or(&[][..], |newline| &self.0[newline + 1..]);
-        std::iter::from_fn(move || rest.split_off(..Scanner::default().scan(rest).ok()??))
+        elements(&self.0)
     }
 
     /// Looks up a name in an aggregate of alternating names and values.

@@ -56,7 +56,7 @@ impl Scanner {
     }
 }
 
-/// The elements of a complete array, map or push. Any other reply has none.
+/// The elements of a complete array, set, map or push. Any other reply has none.
 pub fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = body(reply);
     std::iter::from_fn(move || rest.split_off(..Scanner::default().scan(rest).ok()??))
@@ -64,7 +64,7 @@ pub fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The bytes of all `elements`.
 pub fn body(reply: &[u8]) -> &[u8] {
-    if matches!(reply, [b'*' | b'%' | b'>', ..]) { after_header(reply) } else { &[] }
+    if matches!(reply, [b'*' | b'~' | b'%' | b'>', ..]) { after_header(reply) } else { &[] }
 }
 
 /// Removes an attribute with one field from the start of a reply, and returns the field's name and value.
@@ -105,6 +105,7 @@ mod tests {
             assert_eq!(scanner.scan(format!("{reply}:1\r\n").as_bytes()), Ok(Some(reply.len())));
         }
         assert_eq!(elements(nested.as_bytes()).count(), 3);
+        assert_eq!(elements(b"~2\r\n+a\r\n+b\r\n").count(), 2);
     }
 
     #[test]
