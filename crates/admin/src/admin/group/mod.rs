@@ -1,7 +1,8 @@
 //! Finds and queries a deployment without cluster mode: a master, its replicas and their sentinels. The servers are
 //! presented as the survey of one shard, so that the checks of a cluster apply to them. Deliberately absent: any
-//! judgement. Called by `check` and `restore`.
+//! judgement. Called by `check`, `restore`, the relay and the chart's pods.
 
+mod current_master;
 mod hello;
 mod sentinels;
 mod servers;
@@ -9,6 +10,7 @@ mod servers;
 use super::address::Address;
 use super::client::Client;
 use super::survey::{Node, Survey};
+pub use current_master::CurrentMaster;
 pub(super) use hello::{announced_sentinels, hello_subscribers};
 pub(super) use sentinels::{Instance, Sentinel, Sentinels, master_names};
 pub use servers::listed_replicas;

@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 
 use super::{addresses, is_other_pod};
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
+use crate::admin::client::Client;
+use crate::admin::group::CurrentMaster;
 use crate::admin::{Result, bail};
 use crate::cli::output::{Outcome, note};
 use crate::cli::session::Session;
@@ -66,13 +67,14 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
     if views.iter().any(is_failing_over) && !bootstrap {
         bail!("a failover is in progress");
     }
-    let newest = views.iter().max_by_key(|(_, view)| view.number("config-epoch")).map(|(_, view)| view.text("ip"));
+    let newest = views.iter().max_by_key(|(_, view)| view.config_epoch).map(|(_, view)| view.address.host.as_str());
     if let Some(host) = newest
         && views.len() > usize::from(group.sentinel_count / 2)
     {
         return Ok(host.to_owned());
     }
-    let servers = ask_all(client, &group.servers, group.server_count, SERVER_NAME, &["INFO", "replication"]).await;
+    let query = async |server: &Address| client.fields(server, &["INFO", "replication"]).await;
+    let servers = ask_all(client, &group.servers, group.server_count, SERVER_NAME, query).await;
     let masters = servers.iter().filter(|(_, info)| info.text("role") == "master");
     if let Some((address, _)) = masters.max_by_key(|(_, info)| info.number("connected_slaves")) {
         return Ok(address.host.clone());
@@ -120,27 +122,28 @@ pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Ou
 
 impl Group {
     /// What each reachable sentinel reports about the master.
-    async fn views(&self, client: &Client) -> Vec<(Address, Fields)> {
-        ask_all(client, &self.sentinels, self.sentinel_count, SENTINEL_NAME, &["SENTINEL", "MASTER", &self.master_name])
-            .await
+    async fn views(&self, client: &Client) -> Vec<(Address, CurrentMaster)> {
+        let query = async |sentinel: &Address| CurrentMaster::query(client, sentinel, &self.master_name).await;
+        ask_all(client, &self.sentinels, self.sentinel_count, SENTINEL_NAME, query).await
     }
 }
 
-fn is_failing_over((_, view): &(Address, Fields)) -> bool {
-    view.text("flags").contains("failover_in_progress")
+fn is_failing_over((_, view): &(Address, CurrentMaster)) -> bool {
+    view.is_failing_over
 }
 
-/// Sends a command to all pods. Each reply is listed under the name of the pod that sent it, even if a stale DNS record
+/// Sends a query to all pods. Each reply is listed under the name of the pod that sent it, even if a stale DNS record
 /// led to that pod. Pods that fail are omitted.
-async fn ask_all(
+async fn ask_all<T>(
     client: &Client,
     pattern: &Address,
     count: u16,
     name_command: &[&str],
-    command: &[&str],
-) -> Vec<(Address, Fields)> {
+    query: impl AsyncFn(&Address) -> Result<T>,
+) -> Vec<(Address, T)> {
+    let query = &query;
     let replies = join_all(addresses(pattern, count).into_iter().map(|mut pod| async move {
-        let reply = client.fields(&pod, command).await.ok()?;
+        let reply = query(&pod).await.ok()?;
         // Errors are ignored, because the user may lack the permission for this command.
         let name = client.fields(&pod, name_command).await.unwrap_or_default().0.into_values().next();
         if let Some(name) = name.filter(|name| is_other_pod(pattern, &pod, name)) {
