@@ -5,11 +5,11 @@ use rcgen::{CertificateParams, KeyPair};
 use super::*;
 
 /// A directory with a self-signed certificate that all processes share.
-struct Certificate(PathBuf);
+pub(super) struct Certificate(PathBuf);
 
 impl Certificate {
-    fn new() -> Certificate {
-        let dir = std::env::temp_dir().join(format!("russet-sentinel-tls-{}", std::process::id()));
+    pub(super) fn new() -> Certificate {
+        let dir = std::env::temp_dir().join(format!("russet-sentinel-tls-{}-{}", std::process::id(), free_port()));
         std::fs::create_dir_all(&dir).expect("a folder");
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
@@ -20,7 +20,7 @@ impl Certificate {
     }
 
     /// The configuration of a process that uses TLS on this port.
-    fn lines(&self, port: u16, others: &[String]) -> Vec<String> {
+    pub(super) fn lines(&self, port: u16, others: &[String]) -> Vec<String> {
         let dir = self.0.display();
         let own = [
             format!("tls-port {port}"),
@@ -30,6 +30,12 @@ impl Certificate {
             format!("tls-ca-cert-file {dir}/all.crt"),
         ];
         [&own, others].concat()
+    }
+
+    /// The options of a tool that uses this certificate.
+    pub(super) fn options(&self) -> [String; 3] {
+        let dir = self.0.display();
+        [format!("--cacert={dir}/all.crt"), format!("--cert={dir}/all.crt"), format!("--key={dir}/all.key")]
     }
 }
 

@@ -17,7 +17,7 @@ use super::{config_file, local, secrets};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
-use crate::admin::{Error, ErrorKind, Fault, Result, bail};
+use crate::admin::{Error, ErrorKind, Fault, Result, TlsFault, bail};
 use crate::base::disk::reason;
 use crate::base::text::without_mark;
 use crate::config::file::Role;
@@ -179,6 +179,22 @@ pub(super) fn read_password_file(path: &Path) -> Result<Vec<u8>> {
         bail!("{}: the password file is empty", path.display());
     }
     Ok(password)
+}
+
+/// Adds the option that would remedy a failed connection.
+pub(super) fn with_missing_option(error: Error) -> Error {
+    match error.tls_fault() {
+        Some(TlsFault::CertificateRequired) => {
+            error.with_hint("The server requires a client certificate; pass --cert and --key.")
+        }
+        Some(TlsFault::UnknownIssuer) => {
+            error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
+        }
+        None if error.code() == "NOAUTH" => {
+            error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
+        }
+        None => error,
+    }
 }
 
 /// User and password.

@@ -17,9 +17,11 @@ mod migrate;
 mod output;
 mod ping;
 mod pod;
+mod relay;
 mod replay;
 mod reply;
 mod secrets;
+mod sentinel_login;
 mod session;
 mod signals;
 mod subcommands;
@@ -48,6 +50,7 @@ Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet migrate SOURCE TARGET...
        russet cluster COMMAND [OPTIONS]
        russet sentinel local start|status|stop|destroy
+       russet sentinel relay --master-name NAME SENTINEL...
        russet ping [ADDR] [--live | --ready]
        russet estimate FILE|ADDR
        russet check-config FILE
@@ -66,7 +69,7 @@ Tools:
   replay        Compare Russet with your server on recorded traffic
   migrate       Move a running deployment from Redis or Valkey, or back
   cluster       Create, inspect, scale, back up and restore a cluster
-  sentinel      Run a Sentinel deployment on this machine
+  sentinel      Give a Sentinel group one address, or run one on this machine
   ping          Probe a server
   estimate      Estimate the memory for a dataset, without and with compression
   check-config  Validate a configuration file

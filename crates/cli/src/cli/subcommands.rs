@@ -11,10 +11,11 @@ use clap::{Command, CommandFactory, Parser, Subcommand, arg, value_parser};
 use futures_util::future::LocalBoxFuture;
 
 use super::check::report::{EXIT_CODES, UNKNOWN};
+use super::dialer::with_missing_option;
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
-use super::{check, check_config, client, cluster, estimate, local, migrate, ping, replay, secrets};
-use crate::admin::{Error, Result, TlsFault};
+use super::{check, check_config, client, cluster, estimate, local, migrate, ping, relay, replay, secrets};
+use crate::admin::Result;
 
 const DESCRIPTION: &str = "\
 Russet serves clients of Redis and Valkey. Without a subcommand it starts a server. CONFIG is a redis.conf file, a .toml \
@@ -60,7 +61,7 @@ enum Tool {
         #[command(flatten)]
         options: Options,
     },
-    /// Run a Sentinel deployment on this machine
+    /// Give a Sentinel group one address, or run a group on this machine
     #[command(arg_required_else_help = true)]
     Sentinel {
         #[command(subcommand)]
@@ -92,6 +93,8 @@ enum Tool {
 enum SentinelCommand {
     /// Run three sentinels, a master and its replicas on this machine
     Local(local::SentinelArguments),
+    /// Connect clients without Sentinel support to the current master
+    Relay(relay::Arguments),
 }
 
 /// Do the arguments after the program name start with a subcommand? `russet cluster --port 7000` still starts a server if
@@ -149,6 +152,9 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
         Tool::Sentinel { command: SentinelCommand::Local(arguments), options } => {
             (block_on(Box::pin(local::sentinel(arguments, options))), options.json)
         }
+        Tool::Sentinel { command: SentinelCommand::Relay(arguments), options } => {
+            (block_on(Box::pin(relay::run(arguments, options))), options.json)
+        }
         Tool::Ping(arguments) => (block_on(Box::pin(ping::run(arguments))), arguments.json),
         Tool::Estimate(arguments) => (block_on(Box::pin(estimate::run(arguments))), arguments.json),
         Tool::CheckConfig(arguments) => (check_config::run(arguments), arguments.json),
@@ -202,21 +208,6 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
         output::note(secrets::redact(&message, &words).trim_end());
         usage_code
     })
-}
-
-fn with_missing_option(error: Error) -> Error {
-    match error.tls_fault() {
-        Some(TlsFault::CertificateRequired) => {
-            error.with_hint("The server requires a client certificate; pass --cert and --key.")
-        }
-        Some(TlsFault::UnknownIssuer) => {
-            error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
-        }
-        None if error.code() == "NOAUTH" => {
-            error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
-        }
-        None => error,
-    }
 }
 
 fn block_on(work: LocalBoxFuture<'_, Result<Outcome>>) -> Result<Outcome> {

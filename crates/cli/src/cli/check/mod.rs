@@ -5,14 +5,13 @@ pub(super) mod report;
 mod sentinel_config;
 
 use std::collections::BTreeMap;
-use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::Args;
 
-use super::dialer::{Credentials, read_password_file};
 use super::endpoint::Endpoint;
 use super::output::Outcome;
+use super::sentinel_login::SentinelLogin;
 use super::session::{Options, Session};
 use crate::admin::address::Address;
 use crate::admin::check::{CODES, DEPLOYMENT_CODES, Report, Request};
@@ -35,12 +34,8 @@ pub(super) struct Arguments {
     /// Check only this one of the masters that the sentinels monitor
     #[arg(long, value_name = "NAME")]
     master_name: Option<String>,
-    /// ACL user on the sentinels
-    #[arg(long, value_name = "USER")]
-    sentinel_user: Option<String>,
-    /// Read the sentinels' password from a file [default: RUSSET_SENTINEL_PASSWORD]
-    #[arg(long, value_name = "FILE")]
-    sentinel_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    sentinel_login: SentinelLogin,
     /// A sentinel's configuration file, to verify its auth-pass and rename-command lines against the servers
     #[arg(long, value_name = "FILE")]
     sentinel_config: Option<PathBuf>,
@@ -50,7 +45,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let endpoint = &arguments.endpoint;
     endpoint.require_no_db()?;
     let session = Session::new(options, &options.connection.server_config()?, &[endpoint])?;
-    let credentials = sentinel_credentials(arguments)?;
+    let credentials = arguments.sentinel_login.credentials()?;
     let has_sentinel_credentials = credentials.is_some();
     let sentinel_client = Client::new(Box::new(session.dialer.with_credentials(credentials)));
     let sentinel_configs = match &arguments.sentinel_config {
@@ -86,18 +81,6 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         Report::of_deployment(&request).await
     };
     report::run(options, &arguments.ignore, check).await
-}
-
-fn sentinel_credentials(arguments: &Arguments) -> Result<Credentials> {
-    let password = match &arguments.sentinel_password_file {
-        Some(path) => read_password_file(path)?,
-        None => std::env::var_os("RUSSET_SENTINEL_PASSWORD").unwrap_or_default().into_vec(),
-    };
-    if password.is_empty() && arguments.sentinel_user.is_none() {
-        return Ok(None);
-    }
-    let user = arguments.sentinel_user.as_deref().unwrap_or("default");
-    Ok(Some((user.into(), password)))
 }
 
 /// Tries both logins, because the seed may be a server or a sentinel.
