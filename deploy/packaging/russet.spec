@@ -38,7 +38,8 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   # Instances of russet@ may be nodes of one cluster, which must restart one at a time.
-  systemctl try-restart russet.service russet-sentinel.service || echo 'The restart failed; see journalctl.' >&2
+  systemctl try-restart russet.service russet-sentinel.service russet-relay.service ||
+    echo 'The restart failed; see journalctl.' >&2
 fi
 [ "$1" != 1 ] || echo 'Start the server with: systemctl enable --now russet'
 
@@ -46,7 +47,7 @@ fi
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
   systemctl disable --now russet-backup.timer || true
   systemctl stop russet-backup.service russet-backup-upload.service || true
-  systemctl disable --now russet.service russet-sentinel.service || true
+  systemctl disable --now russet-relay.service russet.service russet-sentinel.service || true
   systemctl stop 'russet@*.service' || true
   systemctl disable russet@.service || true
 fi

@@ -9,6 +9,7 @@ from russet_bench.client import ReplyError
 
 SERVERS = {"russet": 6379, "russet@second": 6380}
 SENTINEL_PORT = 26379
+RELAY_PORT = 6390
 PORTS = {**SERVERS, "russet-sentinel": SENTINEL_PORT}
 UNITS = " ".join(PORTS)
 LATE_ADDRESS = "192.0.2.1"
@@ -67,6 +68,22 @@ class Units(unittest.TestCase):
         self.assertEqual(run("find /etc/systemd -name 'russet*'"), "")
         run(f"apt-get install -y ./russet.deb; systemctl start {UNITS}")
         self.assert_state_is_kept()
+
+    def test_the_relay_serves_the_master_through_an_upgrade_until_its_removal(self) -> None:
+        self.assertEqual(unit_property("russet-relay", "UnitFileState"), "disabled")
+        settings = Path("/etc/russet/relay.env")
+        self.addCleanup(settings.unlink, missing_ok=True)
+        settings.write_text(f"SENTINELS=127.0.0.1:{SENTINEL_PORT}\nLISTEN=127.0.0.1:{RELAY_PORT}\n")
+        run("systemctl enable --now russet-relay")
+        wait_for_field(RELAY_PORT, "tcp_port", 6379)
+
+        before = unit_property("russet-relay", "MainPID")
+        run("apt-get install -y -o Dpkg::Options::=--force-confold ./upgrade.deb")
+        self.assertNotEqual(unit_property("russet-relay", "MainPID"), before)
+        wait_for_field(RELAY_PORT, "tcp_port", 6379)
+        run("apt-get remove -y russet")
+        self.assertEqual(unit_property("russet-relay", "ActiveState"), "inactive")
+        self.assertEqual(run("find /etc/systemd -name 'russet*'"), "")
 
     def test_a_backup_of_the_timer_can_be_restored(self) -> None:
         overrides = Path("/run/systemd/system/russet-backup.timer.d")

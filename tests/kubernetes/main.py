@@ -10,6 +10,7 @@ import backups
 import control_plane
 import full_cache
 import registry
+import relay
 import scenarios
 import volumes
 import zones
@@ -49,6 +50,7 @@ STEPS: dict[str, Callable[[Version], None]] = {
     "standalone": scenarios.standalone,
     "sentinel": scenarios.sentinel,
     "sentinel-upgrade": scenarios.sentinel_upgrade,
+    "relay": relay.fail_over_and_upgrade,
     "zones": zones.install,
     "lose-zone": zones.lose_zone,
     "bucket": backups.bucket,

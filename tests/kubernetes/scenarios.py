@@ -259,7 +259,8 @@ def sentinel(version: Version) -> None:
 
 
 def sentinel_upgrade(version: Version) -> None:
-    if release.values().get("mode") != "sentinel":
+    values = release.values()
+    if values.get("mode") != "sentinel" or values["relay"]["enabled"]:
         release.install(version, "mode=sentinel")
     before = pods_by_name()
     with operation("restart the servers and the sentinels by an upgrade", SentinelRouter):

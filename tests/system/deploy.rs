@@ -193,6 +193,39 @@ fn the_charts_upload_needs_a_remote_and_a_secret_that_only_rclone_mounts() {
 }
 
 #[test]
+fn the_charts_relays_need_sentinels_and_live_without_a_master() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let refusal = |values: &str| String::from_utf8(helm("template", values).output().expect("helm runs").stderr);
+    assert!(refusal("mode=sentinel,proxy.enabled=true").expect("text").contains("set relay.enabled"));
+    assert!(refusal("relay.enabled=true").expect("text").contains("requires mode=sentinel"));
+    for values in ["mode=sentinel", "mode=sentinel,relay=null"] {
+        assert!(!stdout_of(&mut helm("template", values)).contains("-relay"), "{values}");
+    }
+
+    // The nulls are absent after `helm upgrade --reuse-values`.
+    let values = "mode=sentinel,zones.enabled=true,relay.enabled=true,relay.replicas=null,relay.maxClients=null,\
+                  relay.resources=null,relay.service=null";
+    let dir = private_dir("relay");
+    let files = [dir.join("relay.yaml")];
+    let text = stdout_of(&mut helm("template --show-only templates/relay.yaml", values));
+    std::fs::write(&files[0], text).expect("the rendered chart");
+    check_schemas(&files, 4);
+    let all = resources(&files);
+    let deployment = &all["Deployment"]["spec"];
+    assert_eq!(deployment["replicas"], 2);
+    let selector = &deployment["selector"]["matchLabels"];
+    assert_eq!(all["Service"]["spec"]["selector"], *selector);
+    assert_eq!(all["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"], *selector);
+    assert_eq!(all["NetworkPolicy"]["spec"]["podSelector"]["matchLabels"], *selector);
+    let container = &deployment["template"]["spec"]["containers"][0];
+    assert_eq!(container["livenessProbe"]["tcpSocket"]["port"], "relay");
+    assert_eq!(container["readinessProbe"], Value::Null);
+    std::fs::remove_dir_all(&dir).expect("the directory is removed");
+}
+
+#[test]
 fn the_charts_cluster_is_placed_by_its_zones() {
     operate_chart("cluster_zones");
 }

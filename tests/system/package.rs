@@ -68,6 +68,9 @@ fn check_installed(root: &Path) {
         let server = Server::start(&words[0], &words[1..].iter().map(String::as_str).collect::<Vec<_>>());
         assert_eq!(ask(&server, "ROLE").contains("sentinel"), name == "russet-sentinel");
     }
+    for file in ["usr/lib/systemd/system/russet-relay.service", "usr/share/man/man1/russet-sentinel-relay.1.gz"] {
+        assert!(root.join(file).is_file(), "{file}");
+    }
     let links = root.join("usr/lib/russet/bin");
     let version = run(Command::new(links.join("redis-server")).arg("--version"));
     assert!(version.starts_with("Redis server v="), "{version}");

@@ -71,6 +71,19 @@ sentinel:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 128Mi }
 
+relay:
+  # Adds the Service NAME-relay, which connects clients without Sentinel support to a Sentinel group's current master.
+  enabled: false
+  # They run on different machines, if there are enough.
+  replicas: 2
+  # For each relay. The master's maxclients limits the sum.
+  maxClients: 10000
+  # Replaces a request of 100m of CPU and 64Mi of memory, and a limit of 512Mi.
+  resources: {}
+  service:
+    type: ClusterIP
+    annotations: {}
+
 auth:
   # Empty values are generated on installation and kept on upgrades. Tools that only render the chart, such as
   # `helm template` and Argo CD, cannot keep them: set both, or use existingSecret. To change the password, follow
@@ -86,7 +99,8 @@ auth:
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. Enables TLS for clients, replication and the cluster bus. The certificate
   # must be valid for both server and client authentication, and name NAME.NAMESPACE.svc, *.NAME-nodes.NAMESPACE.svc and,
-  # with sentinels, *.NAME-sentinel.NAMESPACE.svc. With the proxy, it must also name NAME-proxy.NAMESPACE.svc.
+  # with sentinels, *.NAME-sentinel.NAMESPACE.svc. With the proxy or the relay, it must also name
+  # NAME-proxy.NAMESPACE.svc or NAME-relay.NAMESPACE.svc.
   existingSecret: ""
   # Require certificates from clients.
   authClients: false
@@ -135,7 +149,7 @@ backup:
     resources: {}
 
 networkPolicy:
-  # Admit only the nodes to the bus port.
+  # Admit only the nodes to the bus port. A relay admits only connections to its port.
   enabled: true
 
 serviceMesh:
@@ -144,7 +158,7 @@ serviceMesh:
   enabled: false
 
 service:
-  # Only a standalone server is usable from outside Kubernetes. For a cluster, see `proxy`.
+  # Only a standalone server is usable from outside Kubernetes. In the other modes, see `proxy` and `relay`.
   type: ClusterIP
   annotations: {}
 

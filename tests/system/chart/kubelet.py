@@ -1,4 +1,4 @@
-"""Runs the StatefulSets and hooks of a rendered chart without Kubernetes.
+"""Runs the StatefulSets, Deployments and hooks of a rendered chart without Kubernetes.
 
 Each pod has a network namespace and a new address at every start. Each container has its own root directory, with the
 manifest's mounts, environment and user. The caller must run in private network, mount and PID namespaces, whose end
@@ -12,6 +12,7 @@ import re
 import shlex
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 from pathlib import Path
@@ -130,6 +131,7 @@ class Pod:
         labels = self.owner["spec"]["template"]["metadata"]["labels"]
         labels = labels | {"topology.kubernetes.io/zone": pod_zones.get(self.name, "")}
         fields = {"metadata.name": self.name, "spec.nodeName": machines.get(self.name, f"machine-{self.name}")}
+        fields["status.podIP"] = self.ip
         return fields | {f"metadata.labels['{name}']": value for name, value in labels.items()}
 
     def spawn(self, container: Resource, command: list[str]) -> subprocess.Popen[bytes]:
@@ -174,8 +176,11 @@ class Pod:
     def probe(self, container: Resource, action: Resource) -> bool:
         if "exec" in action:
             return self.spawn(container, action["exec"]["command"]).wait() == 0
-        request = action["httpGet"]
+        request = action.get("tcpSocket") or action["httpGet"]
         port = next(port["containerPort"] for port in container["ports"] if port["name"] == request["port"])
+        if "tcpSocket" in action:
+            socket.create_connection((self.ip, port), timeout=10).close()
+            return True
         connection = http.client.HTTPConnection(self.ip, port, timeout=10)
         if request["scheme"] == "HTTPS":
             context = ssl.create_default_context(cafile=self.volumes["tls"] / "ca.crt")

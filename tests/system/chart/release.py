@@ -35,7 +35,8 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 def tls_secret() -> Resource:
     """Has the names that values.yaml asks for, and no address."""
-    names = ",".join(f"DNS:{name}.default.svc" for name in ("cache", "*.cache-nodes", "*.cache-sentinel"))
+    hosts = "cache", "*.cache-nodes", "*.cache-sentinel", "cache-relay"
+    names = ",".join(f"DNS:{name}.default.svc" for name in hosts)
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     shell(f"""
         cd {WORK}
@@ -79,7 +80,7 @@ class Release:
 
     def reconcile(self, *, waits: bool = True) -> None:
         """Starts the missing pods, stops the surplus ones, and waits until all probes pass."""
-        for owner in (one for one in self.resources if one["kind"] == "StatefulSet"):
+        for owner in (one for one in self.resources if one["kind"] in ("StatefulSet", "Deployment")):
             names = [f"{owner['metadata']['name']}-{ordinal}" for ordinal in range(owner["spec"]["replicas"])]
             for name, pod in list(self.pods.items()):
                 if pod.owner["metadata"]["name"] == owner["metadata"]["name"] and name not in names:

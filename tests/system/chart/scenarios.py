@@ -78,9 +78,20 @@ def sentinel() -> None:
     wait_until(lambda: application().set("shop:a", "kept"))
     wait_until(lambda: has_result("sum by (job) (max_over_time(up[5m])) == 5"))
 
+    print("Relays are added without a restart of the other pods.")
+    release.upgrade(relay={"enabled": True, "replicas": 1})
+
+    def plain_application() -> redis.Redis:
+        publish("cache-relay.default.svc", release.pods["cache-relay-0"].ip)
+        return redis.Redis("cache-relay.default.svc", 6379, **release.options, **APPLICATION)
+
+    assert plain_application().get("shop:a") == "kept"
+
     print("The master fails over before it stops, and returns as a replica.")
     release.pods.pop("cache-0").terminate()
     assert release.admin("cache-1").role()[0] == "master"
+    wait_until(lambda: plain_application().set("shop:b", "relayed"))
+    assert release.admin("cache-1").get("shop:b") == "relayed"
     release.reconcile()
     wait_until(lambda: is_settled("cache-1"))
     wait_until(lambda: has_result('ALERTS{alertname="RussetDown",alertstate="firing",instance="cache-0"}'))

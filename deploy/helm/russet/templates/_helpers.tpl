@@ -18,8 +18,18 @@ chart, so all templates tolerate their absence.
 {{- define "russet.proxyPort" -}}
 {{- $mode := include "russet.mode" . -}}
 {{- if and $mode (.Values.proxy).enabled -}}
+{{- if eq $mode "sentinel" }}{{ fail "proxy.enabled requires mode=cluster; to give a Sentinel group one address, set relay.enabled" }}{{ end -}}
 {{- if ne $mode "cluster" }}{{ fail "proxy.enabled requires mode=cluster" }}{{ end -}}
 6380
+{{- end -}}
+{{- end }}
+
+{{/* Empty unless the release has relays. */}}
+{{- define "russet.hasRelay" -}}
+{{- $mode := include "russet.mode" . -}}
+{{- if and $mode (.Values.relay).enabled -}}
+{{- if ne $mode "sentinel" }}{{ fail "relay.enabled requires mode=sentinel; to give a cluster one address, set proxy.enabled" }}{{ end -}}
+true
 {{- end -}}
 {{- end }}
 
@@ -45,6 +55,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{- define "russet.sentinelSelector" -}}
 app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" }}-sentinel
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "russet.relaySelector" -}}
+app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" }}-relay
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
