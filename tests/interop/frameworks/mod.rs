@@ -1,7 +1,9 @@
 //! What applications build on a server, unmodified: queues, locks, rate limiters and sessions, each with a suite, a server and
 //! processes of its own. `scripts/test --extended` installs the versions in requirements.txt and package.json.
 
+mod application;
 mod proxy;
+mod relay;
 mod search;
 
 use crate::{scripts, suite};

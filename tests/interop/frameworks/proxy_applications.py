@@ -1,4 +1,4 @@
-"""The Python applications of proxy.rs. Usage: proxy_applications.py PORT NAME
+"""The Python applications of proxy.rs and relay.rs. Usage: proxy_applications.py PORT NAME
 
 Each line of input requests one round of work, which is checked and answered with `ok`.
 """
