@@ -11,7 +11,7 @@ use crate::wait::wait_until;
 
 /// The applications are those of the proxy port. Their workers stay connected through both failovers.
 #[test]
-fn caches_and_queues_work_through_a_crash_and_a_coordinated_failover() {
+fn caches_and_queues_work_through_a_crash_and_a_failover_by_command() {
     let mut first = Server::start(RUSSET, &["--repl-diskless-sync-delay", "0"]);
     let first_port = first.port().to_string();
     let replica_options = ["--repl-diskless-sync-delay", "0", "--replicaof", "127.0.0.1", &first_port];
@@ -45,19 +45,24 @@ fn caches_and_queues_work_through_a_crash_and_a_coordinated_failover() {
     };
     run_round();
 
-    let offset = Conn::to(&first).info("master_repl_offset");
-    for replica in &replicas {
-        wait_until("a replica has all writes", || Conn::to(replica).info("master_repl_offset") >= offset);
-    }
+    await_replicas(&first, &replicas);
     first.process.kill();
     await_successor(first.port());
     run_round();
 
     let second_port = master_port().expect("a master");
-    wait_until("a failover starts", || Conn::to(&sentinel).ask_inline("SENTINEL FAILOVER m COORDINATED") == "+OK");
+    await_replicas(replicas.iter().find(|server| server.port() == second_port).expect("a server"), &replicas);
+    wait_until("a failover starts", || Conn::to(&sentinel).ask_inline("SENTINEL FAILOVER m") == "+OK");
     await_successor(second_port);
     run_round();
     for application in applications {
         application.finish();
+    }
+}
+
+fn await_replicas(master: &Server, replicas: &[Server]) {
+    let offset = Conn::to(master).info("master_repl_offset");
+    for replica in replicas {
+        wait_until("a replica has all writes", || Conn::to(replica).info("master_repl_offset") >= offset);
     }
 }

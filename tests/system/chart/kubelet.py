@@ -193,7 +193,7 @@ class Pod:
             if "lifecycle" in container:
                 assert self.probe(container, container["lifecycle"]["preStop"])
             process.terminate()
-            assert process.wait(self.spec["terminationGracePeriodSeconds"]) == 0
+            assert process.wait(self.spec.get("terminationGracePeriodSeconds", 30)) == 0
 
     def kill(self) -> None:
         for process in self.processes:

@@ -92,7 +92,8 @@ def sentinel() -> None:
     assert release.admin("cache-1").role()[0] == "master"
     wait_until(lambda: plain_application().set("shop:b", "relayed"))
     assert release.admin("cache-1").get("shop:b") == "relayed"
-    release.reconcile()
+    release.pods.pop("cache-relay-0").terminate()
+    release.upgrade(relay={"enabled": False})
     wait_until(lambda: is_settled("cache-1"))
     wait_until(lambda: has_result('ALERTS{alertname="RussetDown",alertstate="firing",instance="cache-0"}'))
 
