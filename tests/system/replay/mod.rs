@@ -3,6 +3,7 @@
 mod comparison;
 mod input;
 mod safety;
+mod search;
 
 use std::fs;
 use std::process::{Command, Output};

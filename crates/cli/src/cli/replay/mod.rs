@@ -9,6 +9,7 @@ mod deadlines;
 mod directives;
 mod exchange;
 mod expiry;
+mod indexing;
 mod line;
 mod link;
 mod memory;

@@ -7,6 +7,7 @@ use super::choice::{self, Choice};
 use super::clients::{Clients, Watch};
 use super::exchange::{Envelope, Exchange};
 use super::expiry::Timing;
+use super::indexing::{await_all_indexes, await_index, starts_indexing};
 use super::link::{Link, Target};
 use super::observer::{Calls, Observer};
 use super::realign::select;
@@ -26,6 +27,7 @@ const DRAIN_BYTES: usize = 1 << 20;
 pub(super) struct Player<'t> {
     pub(super) table: &'t CommandTable,
     pub(super) referee: Referee,
+    targets: Pair<Target>,
     clients: Clients,
     scripts: Scripts,
     observer: Observer,
@@ -39,12 +41,16 @@ impl<'t> Player<'t> {
         scripts: Scripts,
         report: Report,
     ) -> Result<Player<'t>> {
+        let mut referee = Referee::connect(&targets, report)?;
+        await_all_indexes(&targets.reference, &mut referee.aligner.links.reference)?;
+        await_all_indexes(&targets.candidate, &mut referee.aligner.links.candidate)?;
         Ok(Player {
             table,
-            referee: Referee::connect(&targets, report)?,
+            referee,
             scripts,
             observer: Observer::connect(&targets.reference)?,
-            clients: Clients::new(targets),
+            clients: Clients::new(targets.clone()),
+            targets,
             undrained_bytes: 0,
         })
     }
@@ -68,6 +74,12 @@ impl<'t> Player<'t> {
             self.undrained_bytes += request.byte_count();
         }
         self.referee.record(&batch, &round)?;
+        for request in batch.requests.iter().filter(|request| starts_indexing(request)) {
+            let aligner = &mut self.referee.aligner;
+            aligner.select(request.db)?;
+            await_index(&self.targets.reference, &mut aligner.links.reference, request.word(1))?;
+            await_index(&self.targets.candidate, &mut aligner.links.candidate, request.word(1))?;
+        }
         if self.undrained_bytes > DRAIN_BYTES {
             self.undrained_bytes = 0;
             self.clients.drain_subscribers()?;

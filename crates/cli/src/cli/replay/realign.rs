@@ -118,7 +118,7 @@ impl Aligner {
         Ok(Pair { reference: ttl_on(&mut self.links.reference)?, candidate: ttl_on(&mut self.links.candidate)? })
     }
 
-    fn select(&mut self, db: u16) -> Result<()> {
+    pub(super) fn select(&mut self, db: u16) -> Result<()> {
         if self.db != db {
             select(&mut self.links, db)?;
             self.db = db;
