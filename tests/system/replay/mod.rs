@@ -38,6 +38,13 @@ impl Site {
         write_executable(&path, &format!("#!/bin/sh\nexec '{RUSSET}' \"$@\" {options}\n"));
     }
 
+    /// The report on a candidate that executes the command `by` in place of `command`.
+    #[track_caller]
+    fn report_with_fault(&self, command: &str, by: &str, exit_code: i32) -> Value {
+        self.write_server(&format!("--rename-command {command} unused --rename-command {by} {command}"));
+        self.report("--candidate ./server", exit_code)
+    }
+
     fn command(&self, options: &str) -> Command {
         let reference = if options.contains("--reference ") { String::new() } else { format!("--reference {RUSSET}") };
         let mut command = self.lab.tool(&format!("replay {options} {reference}"));

@@ -22,6 +22,7 @@ mod reply;
 mod report;
 mod request;
 mod scripts;
+mod search;
 mod servers;
 mod sorter;
 mod verdict;

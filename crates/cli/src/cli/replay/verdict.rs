@@ -7,6 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use super::Pair;
 use super::reply::Reply;
 use super::request::Request;
+use super::search::judge_search;
 use crate::spec::Group;
 
 /// Deeper aggregates are compared as bytes.
@@ -61,7 +62,7 @@ pub(super) enum Rule {
     Shape,
     /// The elements of a scan, if both servers complete it in one call.
     Scan,
-    /// The number of results. Their order and their scores are not specified.
+    /// The total and the documents of a search, and their order if it is specified.
     Search,
     /// The fields of INFO by which clients decide whether they can use a server.
     Info,
@@ -116,13 +117,12 @@ pub(super) fn judge(request: &Request<'_>, replies: &Pair<Reply>, tolerance_ms: 
         Rule::Times(unit_ms) => matches(replies, &|one, other| is_same_time(one, other, tolerance_ms / unit_ms + 1)),
         Rule::Shape => matches(replies, &|_, _| true),
         Rule::Scan => return judge_scan(request, replies),
-        Rule::Search if has_same_scalars(replies) => true,
-        Rule::Search if result_count(reference) != result_count(candidate) => false,
+        Rule::Search => return judge_search(request, replies),
         Rule::Info => has_same_state(replies),
         Rule::Success => true,
         Rule::Ties if !is_permutation(reference, candidate, 1) => false,
         Rule::Varies if reference.kind() != candidate.kind() && !reference.is_null() && !candidate.is_null() => false,
-        Rule::Search | Rule::Ties | Rule::Varies => return Verdict::Unchecked(Reason::Varies),
+        Rule::Ties | Rule::Varies => return Verdict::Unchecked(Reason::Varies),
     };
     if is_equal { Verdict::Equal } else { Verdict::Different }
 }
@@ -372,12 +372,5 @@ fn judge_scan(request: &Request<'_>, replies: &Pair<Reply>) -> Verdict {
         Verdict::Different
     } else {
         Verdict::Unchecked(Reason::Varies)
-    }
-}
-
-fn result_count(reply: &Reply) -> Option<i64> {
-    match reply.kind() {
-        b'%' => reply.field("total_results")?.integer(),
-        _ => reply.elements().first()?.integer(),
     }
 }
