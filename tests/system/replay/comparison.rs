@@ -184,3 +184,29 @@ fn keys_that_expire_out_of_sight_cause_no_difference() {
                  a SET key 1 PX 2 \n a MOVE key 1 \n a/1 INCR key \n a/1 DEL key \n";
     Site::of(&format!("a RPUSH list a\n{}", round.repeat(200))).report("", 0);
 }
+
+#[test]
+fn keys_that_expire_out_of_a_scripts_sight_cause_no_difference() {
+    let sort = "a EVAL return_redis.call('sort',KEYS[1],'get','value:*') 1 list\n".repeat(8);
+    let read = "a/1 EVAL return_redis.call('hget',ARGV[1],'field') 0 hash\n".repeat(8);
+    let sorts = format!("a SET value:1 a PX 3\n{sort}").repeat(60);
+    Site::of(&format!("a RPUSH list 1\n{sorts}")).report("", 0);
+    for transfer in ["MOVE hash 1", "COPY hash hash DB 1"] {
+        let round = format!("a/1 DEL hash \n a HSETEX hash PX 4 FIELDS 1 field 1 \n a {transfer} \n {read}");
+        Site::of(&round.repeat(60)).report("", 0);
+    }
+}
+
+#[test]
+fn a_distant_deadline_excuses_no_difference() {
+    let site = Site::of(
+        "a SET other 1 EX 86400 \n a RPUSH list 1 \n a HMSET value:1 f old \n a HSET value:1 f new
+         a SORT list GET value:*->f \n a SORT list GET value:*->f STORE sorted \n a LRANGE sorted 0 -1",
+    );
+    let report = site.report_with_fault("HSET", "HSETNX", 1);
+    assert_eq!(report["commands"]["sort"]["different"], 1, "{report:#}");
+    assert_eq!(report["commands"]["lrange"]["different"], 1, "{report:#}");
+
+    let site = Site::of("a HSET hash f 1 \n a HEXPIRE hash 86400 FIELDS 1 f \n a SET key 1 \n a DEL key \n a DBSIZE");
+    assert_eq!(site.report_with_fault("DEL", "TOUCH", 1)["commands"]["dbsize"]["different"], 1);
+}

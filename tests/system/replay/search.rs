@@ -70,6 +70,15 @@ fn vector_distances_may_differ_by_rounding() {
     assert_eq!(verdict(&swapped(HALF, ABOVE_HALF), &nearest), "unchecked");
 }
 
+#[test]
+fn only_a_near_deadline_excuses_a_different_result() {
+    let round = format!("a HSET brief n 1 \n a PEXPIRE brief 3 \n {}", "a FT.SEARCH i * NOCONTENT\n".repeat(25));
+    Site::of(&format!("a FT.CREATE i SCHEMA n NUMERIC \n {}", round.repeat(60))).report("", 0);
+
+    let writes = "a FT.CREATE i SCHEMA n NUMERIC \n a HMSET x n 1 \n a EXPIRE x 86400 \n a HSET x n 2";
+    assert_eq!(verdict(writes, "@n:[2_2]"), "different");
+}
+
 /// The verdict on a query in both protocols, if the candidate's HSET overwrites no field.
 #[track_caller]
 fn verdict(writes: &str, query: &str) -> &'static str {

@@ -1,5 +1,5 @@
-//! Remembers expiry times that no PTTL before a command can show: those of fields, and those of the keys that a script
-//! uses without declaring them. They are read from the requests that set them. Everything here is pure.
+//! Remembers expiry times that no PTTL before a command can show: those of fields, and those of the keys that a script,
+//! a pattern of SORT or a search uses without declaring them. Everything here is pure.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -16,6 +16,8 @@ const DEADLINES_MAX: usize = 200_000;
 pub(super) struct Deadlines {
     by_key: BTreeSet<(u64, i64)>,
     by_time: BTreeSet<(i64, u64)>,
+    /// The earliest of all deadlines, including the forgotten ones.
+    earliest: Option<i64>,
 }
 
 impl Deadlines {
@@ -24,6 +26,7 @@ impl Deadlines {
     }
 
     pub(super) fn insert(&mut self, key: &Key, deadline: i64) {
+        self.earliest = Some(self.earliest.unwrap_or(deadline).min(deadline));
         self.by_key.insert((hash(key), deadline));
         self.by_time.insert((deadline, hash(key)));
         if self.by_time.len() > DEADLINES_MAX
@@ -33,7 +36,7 @@ impl Deadlines {
         }
     }
 
-    /// Gives a key the deadlines of the key from which it was renamed or copied.
+    /// Gives a key the deadlines of the key from which it was renamed, moved or copied.
     pub(super) fn inherit(&mut self, source: &Key, target: &Key) {
         let inherited: Vec<i64> = self.within(source, i64::MIN..=i64::MAX).collect();
         for deadline in inherited {
@@ -43,6 +46,15 @@ impl Deadlines {
 
     pub(super) fn has_any(&self, key: &Key, times: RangeInclusive<i64>) -> bool {
         self.within(key, times).next().is_some()
+    }
+
+    pub(super) fn has_any_key(&self, times: RangeInclusive<i64>) -> bool {
+        self.by_time.range((*times.start(), u64::MIN)..=(*times.end(), u64::MAX)).next().is_some()
+    }
+
+    /// Has any deadline ever been at or before this time?
+    pub(super) fn has_reached_any(&self, time: i64) -> bool {
+        self.earliest.is_some_and(|earliest| earliest <= time)
     }
 
     pub(super) fn forget_before(&mut self, time: i64) {

@@ -36,6 +36,8 @@ pub(super) struct Calls {
     pub(super) listed_hashes: BTreeSet<Key>,
     pub(super) key_deadlines: Vec<(Key, i64)>,
     pub(super) field_deadlines: Vec<(Key, i64)>,
+    /// Whether a SORT has read keys that `used_keys` lacks.
+    pub(super) has_sort_patterns: bool,
     /// Whether any other reply that differs between correct servers may have influenced the script.
     pub(super) has_varying_input: bool,
 }
@@ -84,6 +86,7 @@ impl Calls {
         }
         self.key_deadlines.extend(keys.first().cloned().zip(key_deadline(call, now_ms)));
         self.field_deadlines.extend(keys.first().cloned().zip(field_deadline(call, now_ms)));
+        self.has_sort_patterns |= call.has_sort_patterns();
         if !self.generated_keys.is_empty() && call.words.iter().any(|word| has_generated_id(word)) {
             self.has_varying_input = true;
         }

@@ -23,8 +23,9 @@ use crate::admin::Result;
 use crate::base::crc::crc64;
 use crate::base::pinned::PinnedDatabases;
 
-/// How long Redis usually takes to delete an expired field that no command reads. HLEN counts it until then.
-const FIELD_DELETION_MS: i64 = 300;
+/// How long Redis usually takes to delete an expired key or field that no command reads. Until then, HLEN counts the
+/// field, and RediSearch 2.10 finds the key.
+const DELETION_MS: i64 = 300;
 /// Replaces the reply of a script whose keys were on one master only by chance.
 const SLOTS_REFUSAL: &[u8] =
     b"-ERR The keys of a script must share a slot on the proxy port. Use a hash tag or a pinned database\r\n";
@@ -37,13 +38,10 @@ pub(super) struct Referee {
     pub(super) aligner: Aligner,
     expiry: Expiry,
     field_deadlines: Deadlines,
-    /// Kept only once a script has run, because other commands declare their keys.
     key_deadlines: Deadlines,
     /// Some keys that each script has written, by a hash of its name. Only the reference is observed, and a script in
     /// doubt may have taken another branch on the candidate.
     earlier_writes: BTreeMap<u64, BTreeSet<Key>>,
-    /// Whether any field has been given a TTL.
-    has_field_ttls: bool,
     /// The pinned databases of the cluster, if the candidate is a proxy port.
     proxy: Option<PinnedDatabases>,
 }
@@ -78,7 +76,6 @@ impl Referee {
             field_deadlines: Deadlines::default(),
             key_deadlines: Deadlines::default(),
             earlier_writes: BTreeMap::new(),
-            has_field_ttls: false,
             proxy,
         })
     }
@@ -156,8 +153,7 @@ impl Referee {
         let undeclared = || round.calls.used_keys.iter().filter(|key| round.keys.binary_search(key).is_err());
         expiring.extend(undeclared().filter(|key| self.key_deadlines.has_any(key, earliest..=latest)).cloned());
         if !self.field_deadlines.is_empty() {
-            let has_expiring_field =
-                |key: &&Key| self.field_deadlines.has_any(key, earliest - FIELD_DELETION_MS..=latest);
+            let has_expiring_field = |key: &&Key| self.field_deadlines.has_any(key, earliest - DELETION_MS..=latest);
             expiring.extend(round.keys.iter().chain(undeclared()).filter(has_expiring_field).cloned());
         }
         expiring
@@ -180,22 +176,38 @@ impl Referee {
                 self.field_deadlines.insert(&key_at(1), deadline);
                 has_set_ttl = true;
             }
-            if !self.field_deadlines.is_empty() && matches!(&*request.name, "rename" | "renamenx" | "copy") {
-                self.field_deadlines.inherit(&key_at(1), &key_at(2));
-            }
-            if !self.earlier_writes.is_empty()
-                && let Some(deadline) = key_deadline(request, start_unix_ms)
+            if matches!(&*request.name, "rename" | "renamenx" | "copy" | "move")
+                && let [source, .., destination] = &request.keys()[..]
             {
+                self.field_deadlines.inherit(source, destination);
+                self.key_deadlines.inherit(source, destination);
+            }
+            if let Some(deadline) = key_deadline(request, start_unix_ms) {
                 self.key_deadlines.insert(&key_at(1), deadline);
             }
         }
-        self.has_field_ttls |= !self.field_deadlines.is_empty();
         if has_set_ttl {
             self.expiry.note_write(elapsed);
         }
-        let past = start_unix_ms - self.expiry.tolerance_ms(elapsed) - FIELD_DELETION_MS;
+        let tolerance_ms = self.expiry.tolerance_ms(elapsed);
+        // Other commands set TTLs too, such as RESTORE and MSETEX.
+        for (key, ttl) in round.keys.iter().zip(&round.exchanges.reference.ttls_after) {
+            let deadline = start_unix_ms.saturating_add(*ttl);
+            let nearby = deadline - tolerance_ms..=deadline.saturating_add(tolerance_ms);
+            if *ttl >= 0 && !self.key_deadlines.has_any(key, nearby) {
+                self.key_deadlines.insert(key, deadline);
+            }
+        }
+        let past = start_unix_ms - tolerance_ms - DELETION_MS;
         self.key_deadlines.forget_before(past);
         self.field_deadlines.forget_before(past);
+    }
+
+    /// Has any key or field expired during the batch, or up to `lag_ms` before it?
+    fn is_near_deadline(&self, timing: Timing, lag_ms: i64) -> bool {
+        let tolerance_ms = self.expiry.tolerance_ms(timing.elapsed);
+        let times = timing.start_unix_ms - tolerance_ms - lag_ms..=timing.start_unix_ms + tolerance_ms;
+        self.key_deadlines.has_any_key(times.clone()) || self.field_deadlines.has_any_key(times)
     }
 
     /// Records MULTI and the EXEC or DISCARD. Returns why only one server may have executed the transaction.
@@ -237,6 +249,9 @@ impl Referee {
                 replies.as_ref().is_none_or(|both| both.reference.is_error() == both.candidate.is_error());
             doubt = fails_alike.then_some(Reason::VaryingScript);
         }
+        if request.is_script() && round.calls.has_sort_patterns && self.is_near_deadline(round.timing, 0) {
+            doubt = doubt.or(Some(Reason::Expiry));
+        }
         let verdict = match &replies {
             None => Verdict::Unchecked(Reason::AbortedTransaction),
             Some(replies) => match self.judge(request, replies, self.expiry.tolerance_ms(round.timing.elapsed)) {
@@ -244,9 +259,8 @@ impl Referee {
                 verdict => verdict,
             },
         };
-        let may_store_differently = request.name == "sort" && has_patterns(request);
         let own_divergence = if replies.is_some() { divergence(verdict) } else { None };
-        let reason = doubt.or(own_divergence).or(transaction_doubt).or(may_store_differently.then_some(Reason::Varies));
+        let reason = doubt.or(own_divergence).or(transaction_doubt).or(self.sort_doubt(request, round.timing));
         let earlier_writes =
             if request.is_script() { self.note_writes(request, &round.calls) } else { BTreeSet::new() };
         let mut suspects = None;
@@ -260,6 +274,17 @@ impl Referee {
             suspects = Some((keys.into_iter().chain(earlier_writes).collect(), reason));
         }
         Ok(Ruling { verdict, replies, suspects })
+    }
+
+    /// Why a SORT may have stored different elements, which its reply does not show.
+    fn sort_doubt(&self, request: &Request<'_>, timing: Timing) -> Option<Reason> {
+        if !request.has_sort_patterns() {
+            None
+        } else if request.has_option("by") {
+            Some(Reason::Varies)
+        } else {
+            self.is_near_deadline(timing, 0).then_some(Reason::Expiry)
+        }
     }
 
     /// Is this a script whose keys a cluster can place on different masters?
@@ -328,9 +353,10 @@ impl Referee {
         }
         let has_expired = match &*request.name {
             // A server counts an expired key until it has deleted it.
-            "dbsize" => self.has_used_expiry()?,
-            // The patterns name keys whose TTLs are unknown.
-            "sort" | "sort_ro" if has_patterns(request) => self.has_used_expiry()?,
+            "dbsize" => self.has_used_expiry(round.timing)?,
+            // These read keys that they do not name.
+            _ if request.has_sort_patterns() => self.is_near_deadline(round.timing, 0),
+            "ft.search" => self.is_near_deadline(round.timing, DELETION_MS),
             "keys" | "scan" => self.differs_only_in_expiring_keys(request, replies, round.timing)?,
             _ => false,
         };
@@ -358,11 +384,12 @@ impl Referee {
                 return Ok(false);
             }
         }
-        self.has_used_expiry()
+        self.has_used_expiry(timing)
     }
 
-    fn has_used_expiry(&mut self) -> Result<bool> {
-        Ok(self.has_field_ttls || self.aligner.has_used_expiry()?)
+    fn has_used_expiry(&mut self, timing: Timing) -> Result<bool> {
+        let latest = timing.start_unix_ms + self.expiry.tolerance_ms(timing.elapsed);
+        Ok(self.field_deadlines.has_reached_any(latest) || self.aligner.has_used_expiry()?)
     }
 
     /// Realigns the streams with generated IDs, and the suspects that differ. Returns those suspects.
@@ -401,10 +428,6 @@ impl Referee {
         }
         None
     }
-}
-
-fn has_patterns(sort: &Request<'_>) -> bool {
-    sort.has_option("by") || sort.has_option("get")
 }
 
 fn ttls_before(round: &Round, position: usize) -> Pair<i64> {

@@ -69,6 +69,11 @@ impl<'t> Request<'t> {
         matches!(&*self.name, "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro")
     }
 
+    /// Is this a SORT that reads further keys?
+    pub(super) fn has_sort_patterns(&self) -> bool {
+        matches!(&*self.name, "sort" | "sort_ro") && (self.has_option("by") || self.has_option("get"))
+    }
+
     pub(super) fn may_write(&self) -> bool {
         self.info.is_none() || self.has_flag(Flags::WRITE) || self.is_script()
     }
