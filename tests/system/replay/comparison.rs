@@ -210,3 +210,15 @@ fn a_distant_deadline_excuses_no_difference() {
     let site = Site::of("a HSET hash f 1 \n a HEXPIRE hash 86400 FIELDS 1 f \n a SET key 1 \n a DEL key \n a DBSIZE");
     assert_eq!(site.report_with_fault("DEL", "TOUCH", 1)["commands"]["dbsize"]["different"], 1);
 }
+
+#[test]
+fn a_large_hash_that_is_listed_and_deleted_causes_no_difference() {
+    let fields: String = (0..600).map(|index| format!(" f{index} 1")).collect();
+    let site = Site::of(&format!(
+        "a HSET hash{fields}
+         a EVAL local_all=redis.call('hgetall',KEYS[1])_redis.call('del',KEYS[1])_return_all 1 hash
+         a HSET hash{fields}
+         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a DEL hash \n a EXEC"
+    ));
+    site.report("", 0);
+}

@@ -95,11 +95,15 @@ impl Aligner {
         Ok(PinnedDatabases::parse(&value).unwrap_or_default())
     }
 
-    /// Does the reference list the fields of this hash in an order that other servers need not have?
-    pub(super) fn has_unordered_fields(&mut self, key: &Key) -> Result<bool> {
+    /// Does the reference list the fields of this hash in an order that other servers need not have? None if the key is
+    /// missing.
+    pub(super) fn has_unordered_fields(&mut self, key: &Key) -> Result<Option<bool>> {
         self.select(key.db)?;
         let encoding = self.links.reference.call(&[b"OBJECT", b"ENCODING", &key.name])?;
-        Ok(!encoding.is_null() && !matches!(encoding.text(), b"listpack" | b"ziplist"))
+        if encoding.is_null() {
+            return Ok(None);
+        }
+        Ok(Some(!matches!(encoding.text(), b"listpack" | b"ziplist")))
     }
 
     /// Can a server have keys that have expired, or are about to?

@@ -108,7 +108,7 @@ impl Referee {
             if transaction_doubt.is_some() && matches!(&*request.name, "flushdb" | "flushall") {
                 self.aligner.flush(request)?;
             }
-            let ruling = self.rule(request, replies, round, &doubts, transaction_doubt)?;
+            let ruling = self.rule(batch, request, replies, round, &doubts, transaction_doubt)?;
             // The later commands of a transaction may have read these keys.
             if let Some((keys, reason)) = &ruling.suspects {
                 doubts.extend(keys.iter().map(|key| (key.clone(), *reason)));
@@ -229,6 +229,7 @@ impl Referee {
     /// `doubts` has the keys that may already differ.
     fn rule(
         &mut self,
+        batch: &Batch<'_>,
         request: &Request<'_>,
         replies: Option<Pair<Reply>>,
         round: &Round,
@@ -243,7 +244,7 @@ impl Referee {
             }
             doubt = keys.iter().find_map(|key| doubts.get(key).copied());
         }
-        if request.is_script() && doubt.is_none() && self.is_varying(round)? {
+        if request.is_script() && doubt.is_none() && self.is_varying(batch, round)? {
             // No time or order makes a script fail on only one server.
             let fails_alike =
                 replies.as_ref().is_none_or(|both| both.reference.is_error() == both.candidate.is_error());
@@ -300,7 +301,7 @@ impl Referee {
     }
 
     /// Have the scripts read anything that differs between correct servers?
-    fn is_varying(&mut self, round: &Round) -> Result<bool> {
+    fn is_varying(&mut self, batch: &Batch<'_>, round: &Round) -> Result<bool> {
         // A TTL that the script itself has set, or the lack of one, is the same on both servers.
         let had_no_ttl = |key: &Key| {
             let ttls = round.keys.binary_search(key).map(|position| ttls_before(round, position));
@@ -309,8 +310,12 @@ impl Referee {
         if round.calls.has_varying_input || !round.calls.timed_keys.iter().all(had_no_ttl) {
             return Ok(true);
         }
+        let commands = || batch.requests.iter().filter(|request| !request.is_script());
         for key in &round.calls.listed_hashes {
-            if self.aligner.has_unordered_fields(key)? {
+            // The encoding of a hash that the batch has deleted is unknown.
+            let is_written =
+                round.calls.written_keys.contains(key) || commands().any(|command| command.may_write_key(key));
+            if self.aligner.has_unordered_fields(key)?.unwrap_or(is_written) {
                 return Ok(true);
             }
         }
@@ -421,7 +426,7 @@ impl Referee {
             if self.expiry.agree(&after, elapsed) || !self.expiry.agree(&ttls_before(round, position), elapsed) {
                 continue;
             }
-            let writes_key = |request: &Request<'_>| request.may_write() && request.keys().contains(key);
+            let writes_key = |request: &Request<'_>| request.may_write_key(key);
             if writes_key(&batch.requests[index]) && !batch.requests[index + 1..].iter().any(writes_key) {
                 return Some(after);
             }

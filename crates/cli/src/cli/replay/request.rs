@@ -78,6 +78,10 @@ impl<'t> Request<'t> {
         self.info.is_none() || self.has_flag(Flags::WRITE) || self.is_script()
     }
 
+    pub(super) fn may_write_key(&self, key: &Key) -> bool {
+        self.may_write() && self.keys().contains(key)
+    }
+
     pub(super) fn may_block(&self) -> bool {
         self.info.is_some_and(|info| info.all_categories().has(Categories::BLOCKING))
     }
