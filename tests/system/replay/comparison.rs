@@ -222,3 +222,20 @@ fn a_large_hash_that_is_listed_and_deleted_causes_no_difference() {
     ));
     site.report("", 0);
 }
+
+#[test]
+fn only_the_ttl_that_a_script_has_read_may_differ_in_its_reply() {
+    for (command, count) in [("ttl", 1000), ("pttl", 1000), ("ttl", 3_600_000), ("pttl", 3600)] {
+        let site = Site::of(&format!(
+            "a SET key 1 EX 3600 \n a HMSET hash count {} \n a HSET hash count {count}
+             a EVAL redis.call('{command}',KEYS[1])_return_tonumber(redis.call('hget','hash','count')) 1 key",
+            count - 1
+        ));
+        let report = site.report_with_fault("HSET", "HSETNX", 1);
+        assert_eq!(totals(&report["commands"]["eval"]), [0, 0, 1], "{command} {count}");
+    }
+
+    let limiter = "a EVAL return_{redis.call('incr',KEYS[1]),redis.call('pttl',KEYS[1])} 1 key\n";
+    let site = Site::of(&format!("a SET key 0 EX 3600\n{}", limiter.repeat(200)));
+    assert_eq!(totals(&site.report("", 0)), [201, 0, 0]);
+}

@@ -50,6 +50,27 @@ impl Expiry {
         reference.max(0).abs_diff(candidate.max(0)) <= self.tolerance_ms(elapsed) as u64
     }
 
+    /// Can these numbers be one TTL in milliseconds? Small numbers cannot be told from counters.
+    pub(super) fn can_be_ttls(&self, values: &Pair<i64>, elapsed: Duration) -> bool {
+        values.reference > 10 * self.tolerance_ms(elapsed) && self.agree(values, elapsed)
+    }
+
+    /// Are `values` what each server reports, in units of `unit_ms`, within `elapsed` of having reported `ttls`?
+    pub(super) fn are_readings_of(
+        &self,
+        values: &Pair<i64>,
+        unit_ms: i64,
+        ttls: &Pair<i64>,
+        elapsed: Duration,
+    ) -> bool {
+        let drift_ms = elapsed.as_millis() as i64 + ROUNDING_MS;
+        let rounded = |ttl: i64| ttl.saturating_add(unit_ms / 2) / unit_ms;
+        let readings = |ttl: i64| rounded(ttl - drift_ms)..=rounded(ttl.saturating_add(drift_ms));
+        self.can_be_ttls(ttls, elapsed)
+            && readings(ttls.reference).contains(&values.reference)
+            && readings(ttls.candidate).contains(&values.candidate)
+    }
+
     /// Given a key's TTLs before a batch, can it have expired for only one server's commands?
     pub(super) fn is_ambiguous(&self, ttls: &Pair<i64>, elapsed: Duration) -> bool {
         let shorter = ttls.reference.min(ttls.candidate);

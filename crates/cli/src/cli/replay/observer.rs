@@ -31,8 +31,9 @@ pub(super) struct Calls {
     pub(super) written_keys: BTreeSet<Key>,
     /// The streams and time series for which the server has generated an ID or a timestamp.
     pub(super) generated_keys: BTreeSet<Key>,
-    /// The keys whose TTLs were read, and the hashes whose fields were listed.
-    pub(super) timed_keys: BTreeSet<Key>,
+    /// The keys whose TTLs were read, each with the unit in milliseconds.
+    pub(super) timed_keys: BTreeSet<(Key, i64)>,
+    /// The hashes whose fields were listed.
     pub(super) listed_hashes: BTreeSet<Key>,
     pub(super) key_deadlines: Vec<(Key, i64)>,
     pub(super) field_deadlines: Vec<(Key, i64)>,
@@ -94,7 +95,8 @@ impl Calls {
             "xadd" if generated_position(call).is_some() => self.generated_keys.extend(keys),
             // The number of entries that an approximate trim keeps depends on the lengths of the generated IDs.
             "xtrim" if call.has_option("~") => self.generated_keys.extend(keys),
-            "ttl" | "pttl" => self.timed_keys.extend(keys),
+            "ttl" => self.timed_keys.extend(keys.into_iter().map(|key| (key, 1000))),
+            "pttl" => self.timed_keys.extend(keys.into_iter().map(|key| (key, 1))),
             "hgetall" | "hkeys" | "hvals" => self.listed_hashes.extend(keys),
             "spop" | "dbsize" | "ts.add" => self.has_varying_input = true,
             _ => self.has_varying_input |= Rule::of(call) != Rule::Exact,

@@ -18,7 +18,7 @@ use super::realign::Aligner;
 use super::reply::Reply;
 use super::report::Report;
 use super::request::{Batch, Key, Request};
-use super::verdict::{Page, Reason, Verdict, differs_only_in_ttls, is_refusal, judge};
+use super::verdict::{Page, Reason, Verdict, differs_only_in_integers, is_refusal, judge};
 use crate::admin::Result;
 use crate::base::crc::crc64;
 use crate::base::pinned::PinnedDatabases;
@@ -303,7 +303,7 @@ impl Referee {
     /// Have the scripts read anything that differs between correct servers?
     fn is_varying(&mut self, batch: &Batch<'_>, round: &Round) -> Result<bool> {
         // A TTL that the script itself has set, or the lack of one, is the same on both servers.
-        let had_no_ttl = |key: &Key| {
+        let had_no_ttl = |(key, _): &(Key, i64)| {
             let ttls = round.keys.binary_search(key).map(|position| ttls_before(round, position));
             ttls.is_ok_and(|ttls| ttls.reference < 0 && ttls.candidate < 0)
         };
@@ -352,9 +352,8 @@ impl Referee {
         if replies.reference.is_error() || replies.candidate.is_error() {
             return Ok(Verdict::Different);
         }
-        let tolerance_ms = self.expiry.tolerance_ms(round.timing.elapsed);
         if request.is_script() {
-            return Ok(reconsider_script(replies, &round.calls, doubt, tolerance_ms));
+            return Ok(reconsider_script(&self.expiry, replies, round, doubt));
         }
         let has_expired = match &*request.name {
             // A server counts an expired key until it has deleted it.
@@ -419,10 +418,9 @@ impl Referee {
 
     /// The TTLs of a key that agreed before the batch but not after it, if this request was its last writer.
     fn wrong_ttls(&self, batch: &Batch<'_>, round: &Round, index: usize) -> Option<Pair<i64>> {
-        let Pair { reference, candidate } = &round.exchanges;
         let elapsed = round.timing.elapsed;
-        for (position, key) in round.keys.iter().enumerate().take(reference.ttls_after.len()) {
-            let after = Pair { reference: reference.ttls_after[position], candidate: candidate.ttls_after[position] };
+        for (position, key) in round.keys.iter().enumerate() {
+            let after = ttls_after(round, position)?;
             if self.expiry.agree(&after, elapsed) || !self.expiry.agree(&ttls_before(round, position), elapsed) {
                 continue;
             }
@@ -440,10 +438,26 @@ fn ttls_before(round: &Round, position: usize) -> Pair<i64> {
     Pair { reference: reference.ttls_before[position], candidate: candidate.ttls_before[position] }
 }
 
-fn reconsider_script(replies: &Pair<Reply>, calls: &Calls, doubt: Option<Reason>, tolerance_ms: i64) -> Verdict {
-    let has_skewed_ttls = !calls.timed_keys.is_empty() && differs_only_in_ttls(replies, tolerance_ms);
+/// None if the batch has not read the TTLs afterwards.
+fn ttls_after(round: &Round, position: usize) -> Option<Pair<i64>> {
+    let Pair { reference, candidate } = &round.exchanges;
+    Some(Pair { reference: *reference.ttls_after.get(position)?, candidate: *candidate.ttls_after.get(position)? })
+}
+
+fn reconsider_script(expiry: &Expiry, replies: &Pair<Reply>, round: &Round, doubt: Option<Reason>) -> Verdict {
+    let calls = &round.calls;
+    let elapsed = round.timing.elapsed;
+    let are_probed_ttls = |values: &Pair<i64>| {
+        calls.timed_keys.iter().any(|(key, unit_ms)| {
+            let Ok(position) = round.keys.binary_search(key) else { return false };
+            let probes = [Some(ttls_before(round, position)), ttls_after(round, position)];
+            probes.iter().flatten().any(|ttls| expiry.are_readings_of(values, *unit_ms, ttls, elapsed))
+        })
+    };
+    let can_be_ttls = |values: &Pair<i64>| expiry.can_be_ttls(values, elapsed);
+    let has_skewed_ttls = !calls.timed_keys.is_empty() && differs_only_in_integers(replies, &can_be_ttls);
     let has_own_id = !calls.generated_keys.is_empty() && has_generated_id(replies.reference.encoded());
-    if has_skewed_ttls && doubt.is_some() {
+    if doubt.is_some() && differs_only_in_integers(replies, &are_probed_ttls) {
         Verdict::Equal
     } else if has_skewed_ttls || has_own_id {
         // In Redis 7.0, even a TTL that the script has set itself decreases while the script runs.

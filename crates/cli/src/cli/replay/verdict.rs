@@ -310,10 +310,12 @@ fn is_same_time(one: &Reply, other: &Reply, tolerance: i64) -> bool {
     matches!((one.integer(), other.integer()), (Some(one @ 0..), Some(other @ 0..)) if (one - other).abs() <= tolerance)
 }
 
-/// Are the replies equal, except for integers that can be TTLs in milliseconds?
-pub(super) fn differs_only_in_ttls(replies: &Pair<Reply>, tolerance_ms: i64) -> bool {
-    let is_large = |reply: &Reply| reply.integer().is_some_and(|number| number > 10 * tolerance_ms);
-    matches(replies, &|one, other| is_large(one) && is_same_time(one, other, tolerance_ms))
+/// Are the replies equal, except for integers that `is_accepted` allows?
+pub(super) fn differs_only_in_integers(replies: &Pair<Reply>, is_accepted: &dyn Fn(&Pair<i64>) -> bool) -> bool {
+    matches(replies, &|one, other| match (one.integer(), other.integer()) {
+        (Some(reference), Some(candidate)) => is_accepted(&Pair { reference, candidate }),
+        _ => false,
+    })
 }
 
 /// A field that only one server has is no difference, because products name some fields differently.
