@@ -239,3 +239,13 @@ fn only_the_ttl_that_a_script_has_read_may_differ_in_its_reply() {
     let site = Site::of(&format!("a SET key 0 EX 3600\n{}", limiter.repeat(200)));
     assert_eq!(totals(&site.report("", 0)), [201, 0, 0]);
 }
+
+#[test]
+fn a_refused_flush_leaves_the_references_data_intact() {
+    let executed = "a SET old 1 \n a MULTI \n a FLUSHDB \n a SET a 1 \n a SET b 2 \n a EXEC";
+    let aborted = "a MSET a 1 b 2 \n a WATCH a \n a SET a 2 \n a MULTI \n a FLUSHDB \n a EXEC";
+    for script in [executed, aborted] {
+        let text = Site::of(script).text("--proxy", 1);
+        assert!(text.contains("Data: 2 keys compared, 0 different"), "{text}");
+    }
+}

@@ -81,11 +81,14 @@ impl Aligner {
         Ok(())
     }
 
-    /// Repeats a FLUSHDB or FLUSHALL that only one server may have executed.
-    pub(super) fn flush(&mut self, request: &Request<'_>) -> Result<()> {
+    /// If only one server has executed a FLUSHDB or FLUSHALL, sends it to the other.
+    pub(super) fn repeat_flush(&mut self, request: &Request<'_>, has_executed: &Pair<bool>) -> Result<()> {
+        if has_executed.reference == has_executed.candidate {
+            return Ok(());
+        }
         self.select(request.db)?;
-        self.links.reference.call(&request.argv())?;
-        self.links.candidate.call(&request.argv()).map(drop)
+        let link = if has_executed.reference { &mut self.links.candidate } else { &mut self.links.reference };
+        link.call(&request.argv()).map(drop)
     }
 
     pub(super) fn pinned_databases(&mut self) -> Result<PinnedDatabases> {

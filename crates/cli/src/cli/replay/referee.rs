@@ -106,7 +106,8 @@ impl Referee {
                 replies.candidate = Reply::new(SLOTS_REFUSAL);
             }
             if transaction_doubt.is_some() && matches!(&*request.name, "flushdb" | "flushall") {
-                self.aligner.flush(request)?;
+                // The transaction's later writes are suspects, and are realigned below.
+                self.aligner.repeat_flush(request, &has_executed(round, index))?;
             }
             let ruling = self.rule(batch, request, replies, round, &doubts, transaction_doubt)?;
             // The later commands of a transaction may have read these keys.
@@ -465,6 +466,11 @@ fn reconsider_script(expiry: &Expiry, replies: &Pair<Reply>, round: &Round, doub
     } else {
         Verdict::Different
     }
+}
+
+fn has_executed(round: &Round, index: usize) -> Pair<bool> {
+    let has_succeeded = |exchange: &Exchange| exchange.replies[index].as_ref().is_some_and(|reply| !reply.is_error());
+    Pair { reference: has_succeeded(&round.exchanges.reference), candidate: has_succeeded(&round.exchanges.candidate) }
 }
 
 /// The replies to one request. None if a recorded transaction was aborted, and not because of this request.
