@@ -23,7 +23,7 @@ use crate::base::text::without_mark;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Connection options")]
 pub(super) struct ConnectionOptions {
     /// ACL user

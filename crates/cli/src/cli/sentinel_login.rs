@@ -8,7 +8,7 @@ use clap::Args;
 use super::dialer::{Credentials, read_password_file};
 use crate::admin::Result;
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(super) struct SentinelLogin {
     /// ACL user on the sentinels
     #[arg(long, value_name = "USER")]

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Arg, Args, Command};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
@@ -19,6 +19,7 @@ use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::config::Config;
 use crate::resp::client::write_request;
 
+const GENERAL_HEADING: &str = "General options";
 const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// The minimum timeout of transfers, which may wait for a large key or a slow disk.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,7 +33,7 @@ const CONCURRENT_TASKS_MAX: usize = 32;
 const PIPELINE_COMMANDS_MAX: usize = 256;
 
 #[derive(Args)]
-#[command(next_help_heading = "General options")]
+#[command(next_help_heading = GENERAL_HEADING)]
 pub(super) struct Options {
     /// Print the result as JSON
     #[arg(long, global = true)]
@@ -52,6 +53,13 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// For a subcommand that inherits these options, but uses only those for connections.
+    pub(super) fn hidden_general_options() -> Vec<Arg> {
+        let command = Options::augment_args(Command::new("options"));
+        let general = command.get_arguments().filter(|option| option.get_help_heading() == Some(GENERAL_HEADING));
+        general.map(|option| option.clone().hide(true)).collect()
+    }
+
     /// Prints the plan and asks for confirmation. Returns the command's outcome if this is a dry run.
     pub(super) fn confirm(&self, plan: &[String]) -> Result<Option<Outcome>> {
         let text = format!("Plan:\n  {}", plan.join("\n  "));

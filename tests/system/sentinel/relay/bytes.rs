@@ -61,7 +61,7 @@ fn either_side_can_send_after_the_other_has_half_closed() {
 
 #[test]
 fn the_requests_of_a_client_that_has_reset_its_connection_arrive() {
-    let setup = Setup::new(&[]);
+    let setup = Setup::new(&["--max-clients", "1"]);
     let (mut client, mut server) = setup.link();
     let requests = pattern(20_000);
     crate::server::signal("STOP", setup.relay.process.id());
@@ -74,6 +74,15 @@ fn the_requests_of_a_client_that_has_reset_its_connection_arrive() {
     let mut received = Vec::new();
     server.read_to_end(&mut received).expect("an orderly close");
     assert!(received == requests);
+    drop(server);
+    until_admitted(&setup);
+}
+
+fn until_admitted(setup: &Setup) {
+    wait_until("another client is admitted", || {
+        drop(setup.relay.connect());
+        setup.master.has_connection()
+    });
 }
 
 #[test]
@@ -83,10 +92,7 @@ fn a_client_that_never_closes_is_released_after_the_master_has_closed() {
     assert_eq!(rest(&mut setup.relay.connect()), b"-ERR max number of clients reached\r\n");
     drop(server);
     assert_eq!(rest(&mut leaked), b"");
-    wait_until("another client is admitted", || {
-        drop(setup.relay.connect());
-        setup.master.has_connection()
-    });
+    until_admitted(&setup);
 }
 
 #[test]

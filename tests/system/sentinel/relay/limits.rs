@@ -29,6 +29,23 @@ fn at_the_limit_of_descriptors_clients_are_refused_and_a_failover_is_still_follo
     setup.link_to(&successor);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_relay_that_cannot_accept_serves_its_clients_and_recovers() {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+    let setup = Setup::new(&[]);
+    let (mut client, mut server) = setup.link();
+    let pid = Pid::from_raw(setup.relay.process.id() as i32);
+    let none = Rlimit { current: Some(0), ..getrlimit(Resource::Nofile) };
+    let original = prlimit(pid, Resource::Nofile, none).expect("a lower limit");
+    let mut queued = setup.relay.connect();
+    setup.relay.until_logged("Cannot accept a client");
+    assert_copied(&mut client, &mut server);
+    prlimit(pid, Resource::Nofile, original).expect("the original limit");
+    assert_copied(&mut queued, &mut setup.master.accept());
+}
+
 #[test]
 fn sigterm_stops_accepting_and_drains_for_a_bounded_time() {
     let mut setup = Setup::new(&[]);

@@ -1,7 +1,7 @@
 //! `russet sentinel relay`: between scripted sentinels and plain sockets, and in front of real groups.
 
 mod bytes;
-mod following;
+mod failover;
 mod groups;
 mod limits;
 mod scripted;

@@ -24,6 +24,9 @@ pub(super) struct State {
     is_stopped: bool,
     /// A silent one reads requests, but does not answer.
     pub(super) is_silent: bool,
+    connection_count: usize,
+    /// The connections with lower numbers get no answers, as behind a firewall that has forgotten them.
+    first_served_connection: usize,
     is_dropped: bool,
     query_count: usize,
     subscribers: Vec<TcpStream>,
@@ -75,6 +78,12 @@ impl ScriptedSentinel {
         }
     }
 
+    pub(super) fn ignore_open_connections(&self) {
+        let mut state = self.state();
+        state.first_served_connection = state.connection_count + 1;
+        state.subscribers.clear();
+    }
+
     pub(super) fn is_running(&self) -> bool {
         !self.state().is_stopped
     }
@@ -94,6 +103,11 @@ impl Drop for ScriptedSentinel {
 
 fn serve(mut stream: &TcpStream, port: u16, state: &Mutex<State>) {
     stream.set_nodelay(true).expect("a socket option");
+    let number = {
+        let mut state = state.lock().expect("no panic");
+        state.connection_count += 1;
+        state.connection_count
+    };
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     while let Some(header) = lines.next() {
         let count: usize = header[1..].parse().expect("an array");
@@ -102,7 +116,7 @@ fn serve(mut stream: &TcpStream, port: u16, state: &Mutex<State>) {
         if state.is_stopped {
             return;
         }
-        if state.is_silent {
+        if state.is_silent || number < state.first_served_connection {
             continue;
         }
         let reply = match words.join(" ").as_str() {

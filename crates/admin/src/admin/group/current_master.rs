@@ -13,6 +13,8 @@ pub struct CurrentMaster {
     pub config_epoch: u64,
     /// Does this sentinel lead a failover?
     pub is_failing_over: bool,
+    /// The sentinels that this one knows, including itself and those that have stopped.
+    pub sentinel_count: u64,
 }
 
 impl CurrentMaster {
@@ -37,7 +39,8 @@ impl CurrentMaster {
                 bail!("{sentinel}: the address of {name} is invalid");
             };
             let is_failing_over = after.text("flags").contains("failover_in_progress");
-            return Ok(CurrentMaster { address, config_epoch, is_failing_over });
+            let sentinel_count = after.number("num-other-sentinels").saturating_add(1);
+            return Ok(CurrentMaster { address, config_epoch, is_failing_over, sentinel_count });
         }
         bail!("{sentinel}: the configuration epoch of {name} keeps changing")
     }

@@ -83,7 +83,7 @@ pub(super) async fn serve(relay: Arc<Relay>, client: NewClient) {
 
 /// Sends an error to a client that is about to be closed.
 pub(super) fn refuse(client: &TcpStream, error: &str) {
-    // A new socket has room for one line.
+    // One line fits into a new socket's buffer.
     let _ = SockRef::from(client).send(format!("-{error}\r\n").as_bytes());
 }
 
@@ -94,7 +94,7 @@ async fn connect_with_retries(relay: &Relay, client: &NewClient) -> Attempt {
         let attempts = async {
             loop {
                 match connect(relay, client, &target).await {
-                    Attempt::Failed => relay.retries.next_turn().await,
+                    Attempt::Failed => relay.retries.wait(|| client.has_abandoned(&target)).await,
                     last => return last,
                 }
             }
@@ -165,12 +165,15 @@ impl NewClient {
 }
 
 impl Retries {
-    async fn next_turn(&self) {
-        let turn = async {
+    /// A client that has abandoned leaves the queue without the pause, which would delay the clients behind it.
+    async fn wait(&self, has_abandoned: impl Fn() -> bool) {
+        let pause = async {
             let _first_in_queue = self.queue.lock().await;
-            sleep(RETRY_INTERVAL).await;
+            if !has_abandoned() {
+                sleep(RETRY_INTERVAL).await;
+            }
         };
-        select(pin!(self.success.notified()), pin!(turn)).await;
+        select(pin!(self.success.notified()), pin!(pause)).await;
     }
 }
 

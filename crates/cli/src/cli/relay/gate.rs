@@ -22,30 +22,28 @@ pub(super) enum Direction {
 
 pub(super) struct Gate {
     state: Mutex<State>,
-    /// Makes the watcher ask the sentinels.
-    prompt: watch::Sender<()>,
+    freezes: watch::Sender<u64>,
 }
 
 struct State {
     /// This is the wall clock, because the monotonic one stops while the machine is suspended. Setting the clock
     /// therefore looks like a freeze, which costs one query.
     last_reading: SystemTime,
-    freeze_count: u64,
     held_since: Option<Instant>,
+    /// A task is added each time that one of its sockets wakes it, for at most `HOLD_MAX`.
     waiters: Vec<Waker>,
     are_requests_stopped: bool,
 }
 
 impl Gate {
-    pub(super) fn new(prompt: watch::Sender<()>) -> Gate {
+    pub(super) fn new() -> Gate {
         let state = State {
             last_reading: SystemTime::now(),
-            freeze_count: 0,
             held_since: None,
             waiters: Vec::new(),
             are_requests_stopped: false,
         };
-        Gate { state: Mutex::new(state), prompt }
+        Gate { state: Mutex::new(state), freezes: watch::Sender::new(0) }
     }
 
     /// Call this directly before each write.
@@ -61,15 +59,21 @@ impl Gate {
         Poll::Ready(())
     }
 
+    /// Provides the number of freezes so far.
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.freezes.subscribe()
+    }
+
     /// An answer of a sentinel is current only if this number has not changed since the question.
     pub(super) fn freeze_count(&self) -> u64 {
-        self.current_state().freeze_count
+        drop(self.current_state());
+        *self.freezes.borrow()
     }
 
     /// Reports that a majority of the sentinels has answered since the freeze with this number.
     pub(super) fn confirm(&self, freeze_count: u64) {
         let mut state = self.current_state();
-        if state.freeze_count == freeze_count {
+        if *self.freezes.borrow() == freeze_count {
             state.release();
         }
     }
@@ -94,9 +98,8 @@ impl Gate {
         let gap = now.duration_since(state.last_reading).unwrap_or_else(|backward| backward.duration());
         state.last_reading = now;
         if gap >= FREEZE_MIN {
-            state.freeze_count += 1;
             state.held_since = Some(Instant::now());
-            self.prompt.send_replace(());
+            self.freezes.send_modify(|count| *count += 1);
             log::limited(&format!("The relay was paused for {} ms; asking the sentinels first", gap.as_millis()));
         }
         state

@@ -38,6 +38,7 @@ pub(super) struct Link {
     master: TcpStream,
     requests: Flow,
     replies: Flow,
+    order: [Direction; 2],
     linger: Option<Pin<Box<Sleep>>>,
     is_complete: bool,
     _permit: OwnedSemaphorePermit,
@@ -54,7 +55,7 @@ struct Flow {
 enum Stage {
     Copying,
     /// The sender has closed or failed, and all its bytes have been passed on.
-    Ended,
+    Closed,
     /// The receiver has failed.
     Broken,
 }
@@ -67,6 +68,7 @@ impl Link {
             master,
             requests: Flow::new(Direction::ToMaster),
             replies: Flow::new(Direction::ToClient),
+            order: [Direction::ToClient, Direction::ToMaster],
             linger: None,
             is_complete: false,
             _permit: permit,
@@ -74,17 +76,20 @@ impl Link {
     }
 
     fn poll_both(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.requests.advance(cx, &self.relay.gate, &mut self.client, &mut self.master);
-        self.replies.advance(cx, &self.relay.gate, &mut self.master, &mut self.client);
-        // The last writes of a client that has gone must still execute. Closing the master's connection with unread
-        // replies would reset it, and could discard them.
-        if self.replies.stage == Stage::Broken && poll_discard(cx, &mut self.master).is_ready() {
-            self.replies.stage = Stage::Ended;
+        // The flows alternate in going first, because a busy one uses up the budget that Tokio gives a task per poll.
+        self.order.reverse();
+        for direction in self.order {
+            let gate = &self.relay.gate;
+            match direction {
+                Direction::ToMaster => self.requests.advance(cx, gate, &mut self.client, &mut self.master),
+                Direction::ToClient => self.replies.advance(cx, gate, &mut self.master, &mut self.client),
+            }
         }
         match (self.requests.stage, self.replies.stage) {
-            (Stage::Ended | Stage::Broken, Stage::Ended) => Poll::Ready(()),
-            (Stage::Broken, _) | (_, Stage::Ended) => {
-                self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER_TIME))).as_mut().poll(cx)
+            (Stage::Closed | Stage::Broken, Stage::Closed) => Poll::Ready(()),
+            (Stage::Broken, _) | (_, Stage::Closed) => {
+                let linger = self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER_TIME)));
+                linger.as_mut().poll(cx)
             }
             _ => Poll::Pending,
         }
@@ -118,6 +123,14 @@ impl Flow {
 
     /// Copies what can be copied now, and passes on the sender's close.
     fn advance(&mut self, cx: &mut Context<'_>, gate: &Gate, sender: &mut TcpStream, receiver: &mut TcpStream) {
+        // The last writes of a client that has gone must still execute. Closing the master's connection with unread
+        // replies would reset it, and could discard them.
+        if self.stage == Stage::Broken && self.direction == Direction::ToClient {
+            if poll_discard(cx, sender).is_ready() {
+                self.stage = Stage::Closed;
+            }
+            return;
+        }
         if self.stage != Stage::Copying {
             return;
         }
@@ -126,11 +139,12 @@ impl Flow {
             Poll::Ready(Ok(())) => {
                 // This fails only if the receiver has gone, which the other direction notices.
                 let _ = SockRef::from(&*receiver).shutdown(Shutdown::Write);
-                self.stage = Stage::Ended;
+                self.stage = Stage::Closed;
             }
             Poll::Ready(Err(_)) => {
                 self.unsent = Bytes::new();
                 self.stage = Stage::Broken;
+                self.advance(cx, gate, sender, receiver);
             }
         }
     }

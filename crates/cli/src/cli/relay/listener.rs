@@ -53,28 +53,32 @@ pub(super) fn bind(address: SocketAddr) -> Result<TcpListener> {
 pub(super) async fn accept_clients(relay: Arc<Relay>, listener: TcpListener) {
     loop {
         let first = listener.accept().await;
-        // The queue is emptied without yielding. Clients that arrived during a freeze are thus accepted before the
-        // relay learns of a failover, and are known to predate it.
-        let queued = std::iter::from_fn(|| unconstrained(listener.accept()).now_or_never());
-        let mut failure = None;
-        for accepted in std::iter::once(first).chain(queued.take(BACKLOG.into())) {
-            match accepted {
-                Ok((stream, address)) => admit(&relay, stream, address),
-                Err(error) => {
-                    failure = Some(error);
-                    break;
-                }
-            }
-        }
-        match failure {
-            Some(error) => {
+        match admit_queue(&relay, &listener, first) {
+            // A flood of connections must leave time for the other tasks.
+            Ok(()) => tokio::task::yield_now().await,
+            Err(error) => {
                 log::limited(&format!("Cannot accept a client: {}", reason(&error)));
                 sleep(ACCEPT_ERROR_PAUSE).await;
             }
-            // A flood of connections must leave time for the other tasks.
-            None => tokio::task::yield_now().await,
         }
     }
+}
+
+/// Empties the listener's queue without yielding. Clients that arrived during a freeze are thus accepted before the
+/// relay learns of a failover, and are known to predate it.
+fn admit_queue(
+    relay: &Arc<Relay>,
+    listener: &TcpListener,
+    first: io::Result<(TcpStream, SocketAddr)>,
+) -> io::Result<()> {
+    let (stream, address) = first?;
+    admit(relay, stream, address);
+    for _ in 0..BACKLOG {
+        let Some(accepted) = unconstrained(listener.accept()).now_or_never() else { break };
+        let (stream, address) = accepted?;
+        admit(relay, stream, address);
+    }
+    Ok(())
 }
 
 fn admit(relay: &Arc<Relay>, stream: TcpStream, address: SocketAddr) {

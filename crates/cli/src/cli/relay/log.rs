@@ -14,7 +14,7 @@ use crate::cli::output::note;
 pub(super) fn line(text: &str) {
     let time = humantime::format_rfc3339_millis(SystemTime::now());
     // A sentinel's reply must not start a line of its own.
-    note(&format!("{time} {}", text.replace('\n', " ")));
+    note(&format!("{time} {}", text.replace('\n', ". ")));
 }
 
 /// Logs an event that every client can repeat, at a limited rate.

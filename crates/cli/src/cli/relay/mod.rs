@@ -11,6 +11,7 @@ mod gate;
 mod link;
 mod listener;
 mod log;
+mod login;
 mod route;
 mod sentinels;
 mod tally;
@@ -24,7 +25,7 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use futures_util::future::{join3, select};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -52,6 +53,7 @@ const DESCRIPTORS_PER_SENTINEL: u64 = 4;
 const DESCRIPTORS_PER_CLIENT: u64 = 2;
 
 #[derive(Args)]
+#[command(args(Options::hidden_general_options()))]
 pub(super) struct Arguments {
     /// All sentinels of the group: HOST:PORT, a URL, or a port of this machine
     #[arg(value_name = "SENTINEL", required = true)]
@@ -102,7 +104,6 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     // Like a server, the relay ignores SIGHUP.
     signals::flag(&[libc::SIGHUP]);
 
-    let prompt = watch::Sender::new(());
     let listen_addresses = listener::resolve(&arguments.listen).await?;
     let relay = Arc::new(Relay {
         listen_addresses,
@@ -112,10 +113,10 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         clients_max,
         client_permits: Arc::new(Semaphore::new(clients_max as usize)),
         route: Route::default(),
-        gate: Gate::new(prompt.clone()),
+        gate: Gate::new(),
         retries: Retries::default(),
     });
-    let watcher = Watcher::new(&relay, arguments, options, prompt)?;
+    let watcher = Watcher::new(&relay, arguments, options)?;
     let mut listeners = JoinSet::new();
     for address in &relay.listen_addresses {
         listeners.spawn(listener::accept_clients(relay.clone(), listener::bind(*address)?));

@@ -3,59 +3,50 @@
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{join, join_all, select};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::tally::{Answer, Configuration, Report, Standing, Tally};
+use super::login::Login;
+use super::tally::{Answer, Configuration, Report, Standing, Tally, Vote};
 use super::{Arguments, Relay, log};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Connector};
 use crate::admin::connection::FrameExt;
 use crate::admin::group::CurrentMaster;
 use crate::admin::{Error, ErrorKind, Fault, Result};
-use crate::cli::dialer::{Dialer, with_missing_option};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::dialer::with_missing_option;
 use crate::cli::output::counted;
 use crate::cli::session::Options;
 
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest time between two readings of the passwords and certificates.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Watcher<'a> {
     relay: &'a Relay,
     arguments: &'a Arguments,
-    options: &'a Options,
+    login: Login,
     /// Makes all queries repeat at once.
     prompt: watch::Sender<()>,
-    dialer: RefCell<Dialer>,
-    dialer_loaded_at: Cell<Instant>,
     tally: RefCell<Tally>,
     /// The gate's count for the reports in the tally.
     freeze_count: Cell<u64>,
     logged_standing: Cell<Standing>,
+    has_logged_missing_sentinels: Cell<bool>,
 }
 
 impl<'a> Watcher<'a> {
-    pub(super) fn new(
-        relay: &'a Relay,
-        arguments: &'a Arguments,
-        options: &'a Options,
-        prompt: watch::Sender<()>,
-    ) -> Result<Watcher<'a>> {
+    pub(super) fn new(relay: &'a Relay, arguments: &'a Arguments, options: &Options) -> Result<Watcher<'a>> {
         Ok(Watcher {
             relay,
             arguments,
-            options,
-            prompt,
-            dialer: RefCell::new(load_dialer(arguments, options)?),
-            dialer_loaded_at: Cell::new(Instant::now()),
+            login: Login::load(arguments, &options.connection)?,
+            prompt: watch::Sender::new(()),
             tally: RefCell::new(Tally::new(arguments.sentinels.len())),
             freeze_count: Cell::new(0),
             logged_standing: Cell::new(Standing::Undecided),
+            has_logged_missing_sentinels: Cell::new(false),
         })
     }
 
@@ -65,41 +56,53 @@ impl<'a> Watcher<'a> {
 
     /// Never completes.
     pub(super) async fn run(&self) {
-        let sentinels = self.arguments.sentinels.iter().enumerate();
-        let watch = |(index, Endpoint { address, .. }): (usize, &'a Endpoint)| {
-            join(self.keep_asking(index, address), self.keep_listening(address))
-        };
-        join_all(sentinels.map(watch)).await;
+        let watch = |index| join(self.keep_asking(index), self.keep_listening(self.address(index)));
+        join(join_all((0..self.count()).map(watch)), self.login.keep_reloading()).await;
     }
 
-    async fn keep_asking(&self, index: usize, sentinel: &Address) {
-        let mut prompts = self.prompt.subscribe();
-        let mut client = Client::new(Box::new(self.dialer()));
+    fn address(&self, index: usize) -> &Address {
+        &self.arguments.sentinels[index].address
+    }
+
+    /// A freeze cancels the query in flight, and drops its connection, which a firewall may have forgotten meanwhile.
+    async fn keep_asking(&self, index: usize) {
+        let mut freezes = self.relay.gate.subscribe();
         let mut logged_error = None;
         loop {
-            let freeze_count = self.relay.gate.freeze_count();
+            let freeze_count = *freezes.borrow_and_update();
+            let queries = self.ask_repeatedly(index, freeze_count, &mut logged_error);
+            select(pin!(freezes.changed()), pin!(queries)).await;
+        }
+    }
+
+    async fn ask_repeatedly(&self, index: usize, freeze_count: u64, logged_error: &mut Option<String>) {
+        let sentinel = self.address(index);
+        let mut prompts = self.prompt.subscribe();
+        let mut working_client = None;
+        loop {
             prompts.mark_unchanged();
-            let result = self.ask(&client, sentinel).await;
-            if self.relay.gate.freeze_count() != freeze_count {
-                continue;
-            }
-            let report = match result {
+            let client = working_client.take().unwrap_or_else(|| Client::new(Box::new(self.login.dialer())));
+            let report = match self.ask(&client, sentinel).await {
                 Ok(answer) => {
-                    if logged_error.take().is_some() {
+                    if logged_error.is_some() {
                         log::line(&format!("The sentinel {sentinel} answers again"));
+                        *logged_error = None;
                     }
+                    working_client = Some(client);
                     Report::Answer(answer)
                 }
                 Err(error) => {
                     if logged_error.as_ref() != Some(&error.message) {
-                        logged_error = Some(error.message.clone());
-                        log::line(&format!("Cannot ask a sentinel: {}", with_missing_option(error)));
+                        *logged_error = Some(error.message.clone());
+                        log::line(&format!("Cannot ask a sentinel: {}", self.with_remedy(error)));
                     }
-                    self.reload_dialer();
-                    client = Client::new(Box::new(self.dialer()));
+                    self.login.request_reload();
                     Report::Failed
                 }
             };
+            if self.relay.gate.freeze_count() != freeze_count {
+                return;
+            }
             self.record(index, report, freeze_count);
             select(pin!(prompts.changed()), pin!(sleep(QUERY_INTERVAL))).await;
         }
@@ -114,17 +117,43 @@ impl<'a> Watcher<'a> {
                 // The user may lack the permission, and Redis 6.0 lacks the command.
                 Err(_) => None,
             };
+            self.log_missing_sentinels(sentinel, current.sentinel_count);
             let configuration = Configuration { master: current.address, epoch: current.config_epoch };
             Ok(Answer { sentinel_id, configuration })
         };
-        let limit = self.dialer.borrow().timeout;
+        let limit = self.login.dialer().timeout;
         let result = timeout(limit, queries).await;
         result.unwrap_or_else(|_| Err(format!("{sentinel}: no answer within {} s", limit.as_secs()).into()))
     }
 
+    fn with_remedy(&self, error: Error) -> Error {
+        if error.code() == "NOAUTH" {
+            error.with_hint("Set RUSSET_SENTINEL_PASSWORD, or pass --sentinel-password-file.")
+        } else if error.is_unknown_command() {
+            error.with_hint("Give the address of a sentinel, not that of a server.")
+        } else if error.reply().starts_with("ERR No such master") {
+            error.with_hint(&format!("Check --master-name {}.", self.arguments.master_name))
+        } else {
+            with_missing_option(error)
+        }
+    }
+
+    fn log_missing_sentinels(&self, sentinel: &Address, known_count: u64) {
+        if known_count <= self.count() as u64 || self.has_logged_missing_sentinels.get() {
+            return;
+        }
+        self.has_logged_missing_sentinels.set(true);
+        log::line(&format!(
+            "{sentinel} knows {known_count} sentinels, but the relay only {}; without all running ones, it can miss a \
+             failover",
+            self.count()
+        ));
+    }
+
     fn record(&self, index: usize, report: Report, freeze_count: u64) {
         let mut tally = self.tally.borrow_mut();
-        if self.freeze_count.replace(freeze_count) != freeze_count {
+        if self.freeze_count.get() != freeze_count {
+            self.freeze_count.set(freeze_count);
             tally.forget_reports();
         }
         let before = tally.adopted().cloned();
@@ -133,7 +162,7 @@ impl<'a> Watcher<'a> {
         if let Some(adopted) = tally.adopted() {
             self.apply(before.as_ref(), adopted);
         }
-        if matches!(standing, Standing::Confirmed | Standing::Outdated) {
+        if matches!(standing, Standing::Confirmed | Standing::Outdated | Standing::Disputed) {
             self.relay.gate.confirm(freeze_count);
         }
     }
@@ -146,7 +175,10 @@ impl<'a> Watcher<'a> {
             return;
         };
         if *epoch < before.epoch {
-            log::line(&format!("The sentinels were replaced; returning from epoch {} to {epoch}", before.epoch));
+            log::line(&format!(
+                "The sentinels were replaced or reset; returning from epoch {} to {epoch}",
+                before.epoch
+            ));
         }
         if *master != before.master {
             let closed = counted(self.relay.route.switch_to(master.clone()), "connection");
@@ -165,12 +197,24 @@ impl<'a> Watcher<'a> {
         };
         match standing {
             _ if standing == previous => {}
-            Standing::NoMajority => log::line(&format!(
-                "No majority: {} of {} distinct sentinels answer, and {} are needed; {consequence}",
-                tally.answer_count(),
-                self.count(),
-                tally.majority()
-            )),
+            Standing::NoMajority => {
+                let duplicates =
+                    if tally.has_duplicates() { " (one sentinel answers at several addresses)" } else { "" };
+                log::line(&format!(
+                    "No majority: {} of {} sentinels answer{duplicates}, and {} are needed; {consequence}",
+                    tally.votes().len(),
+                    self.count(),
+                    tally.majority()
+                ));
+            }
+            Standing::Disputed => {
+                let describe = |vote: &Vote<'_>| {
+                    let Configuration { master, epoch } = vote.configuration;
+                    format!("{} names {master} (epoch {epoch})", self.address(vote.index))
+                };
+                let votes: Vec<String> = tally.votes().iter().map(describe).collect();
+                log::line(&format!("The sentinels disagree: {}; {consequence}", votes.join(", ")));
+            }
             Standing::Outdated => log::line(&format!(
                 "The sentinels that answer have an older configuration; {consequence}. If the others are gone for \
                  good, restart the relay"
@@ -197,7 +241,7 @@ impl<'a> Watcher<'a> {
 
     /// Runs until the subscription fails.
     async fn listen(&self, sentinel: &Address) -> Result<()> {
-        let mut connection = self.dialer().connect(sentinel).await?;
+        let mut connection = self.login.dialer().connect(sentinel).await?;
         connection.call(&["SUBSCRIBE", "+switch-master"]).await?;
         let prefix = format!("{} ", self.arguments.master_name);
         loop {
@@ -219,31 +263,4 @@ impl<'a> Watcher<'a> {
             }
         }
     }
-
-    fn dialer(&self) -> Dialer {
-        self.dialer.borrow().clone()
-    }
-
-    /// A failed query may mean that a password or a certificate was renewed. If a file cannot be read, the loaded
-    /// settings remain.
-    fn reload_dialer(&self) {
-        if self.dialer_loaded_at.get().elapsed() < RELOAD_INTERVAL {
-            return;
-        }
-        self.dialer_loaded_at.set(Instant::now());
-        match load_dialer(self.arguments, self.options) {
-            Ok(dialer) => *self.dialer.borrow_mut() = dialer,
-            Err(error) => log::limited(&format!("Cannot read the sentinels' login again: {error}")),
-        }
-    }
-}
-
-/// The operator has named every sentinel, so they may get the general login if they have none of their own.
-fn load_dialer(arguments: &Arguments, options: &Options) -> Result<Dialer> {
-    let endpoints: Vec<&Endpoint> = arguments.sentinels.iter().collect();
-    let dialer = options.connection.dialer(&options.connection.server_config()?, &endpoints)?;
-    Ok(match arguments.login.credentials()? {
-        None => dialer,
-        credentials => dialer.with_credentials(credentials),
-    })
 }

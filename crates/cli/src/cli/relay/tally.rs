@@ -2,8 +2,11 @@
 //!
 //! The highest configuration epoch among the answers of a majority wins. A lower epoch than the adopted one usually
 //! comes from sentinels that have missed a failover. But a sentinel never lowers its own epoch unless it was replaced,
-//! or has lost its state. The adopted epoch is therefore given up once most of the sentinels that have reported it,
+//! or has lost its state. The adopted epoch is therefore abandoned once most of the sentinels that have reported it,
 //! its *witnesses*, report a lower one. Their IDs would not show that, because some charts derive them from host names.
+//!
+//! Each election has its own epoch, so one answer proves a higher one. Epoch 0 comes from configuration files, and so
+//! does a new address within an epoch. For these, a majority must name the same address.
 
 use std::collections::BTreeSet;
 
@@ -44,14 +47,21 @@ pub(super) enum Standing {
     NoMajority,
     /// A majority has answered, but only with lower epochs than the adopted one.
     Outdated,
+    /// A majority has answered, but no majority names the same master for an epoch that needs one.
+    Disputed,
     /// The adopted configuration is the newest that a majority knows.
     Confirmed,
 }
 
 /// The answer of a distinct sentinel.
-struct Vote<'a> {
-    index: usize,
-    configuration: &'a Configuration,
+pub(super) struct Vote<'a> {
+    pub(super) index: usize,
+    pub(super) configuration: &'a Configuration,
+}
+
+enum Choice {
+    Adopt(Configuration),
+    Keep(Standing),
 }
 
 impl Tally {
@@ -67,9 +77,13 @@ impl Tally {
         self.reports.len() / 2 + 1
     }
 
-    /// The number of distinct sentinels that have answered.
-    pub(super) fn answer_count(&self) -> usize {
-        votes(&self.reports).len()
+    pub(super) fn votes(&self) -> Vec<Vote<'_>> {
+        votes(&self.reports)
+    }
+
+    /// Does a sentinel answer at several addresses?
+    pub(super) fn has_duplicates(&self) -> bool {
+        self.reports.iter().filter(|report| matches!(report, Report::Answer(_))).count() > self.votes().len()
     }
 
     pub(super) fn forget_reports(&mut self) {
@@ -80,14 +94,14 @@ impl Tally {
     pub(super) fn record(&mut self, index: usize, report: Report) -> Standing {
         self.reports[index] = report;
         let standing = match self.choose() {
-            Ok(chosen) => {
+            Choice::Adopt(chosen) => {
                 if self.adopted.as_ref().is_none_or(|adopted| adopted.epoch != chosen.epoch) {
                     self.witnesses.clear();
                 }
                 self.adopted = Some(chosen);
                 Standing::Confirmed
             }
-            Err(standing) => standing,
+            Choice::Keep(standing) => standing,
         };
         for vote in votes(&self.reports) {
             if self.adopted.as_ref().is_some_and(|adopted| adopted.epoch == vote.configuration.epoch) {
@@ -97,37 +111,38 @@ impl Tally {
         standing
     }
 
-    fn choose(&self) -> Result<Configuration, Standing> {
-        let votes = votes(&self.reports);
+    fn choose(&self) -> Choice {
+        let votes = self.votes();
         let pending_count = self.reports.iter().filter(|report| matches!(report, Report::Pending)).count();
         if votes.len() + pending_count < self.majority() {
-            return Err(Standing::NoMajority);
+            return Choice::Keep(Standing::NoMajority);
         }
         let support =
             |configuration: &Configuration| votes.iter().filter(|vote| vote.configuration == configuration).count();
-        let rank = |vote: &Vote<'_>| (vote.configuration.epoch, support(vote.configuration));
-        // `max_by_key` returns the last of equal elements, so the first given sentinel breaks a tie.
-        let leader = match votes.iter().rev().max_by_key(|vote| rank(vote)) {
-            Some(leader) if votes.len() >= self.majority() => leader,
-            _ => return Err(Standing::Undecided),
+        let configurations = votes.iter().map(|vote| vote.configuration);
+        let newest = match configurations.max_by_key(|configuration| (configuration.epoch, support(configuration))) {
+            Some(newest) if votes.len() >= self.majority() => newest,
+            _ => return Choice::Keep(Standing::Undecided),
         };
-        let newest = leader.configuration;
+        let keep_as = |standing| Choice::Keep(if pending_count > 0 { Standing::Undecided } else { standing });
 
+        let mut needs_majority = newest.epoch == 0;
         if let Some(adopted) = &self.adopted {
+            let replaced_count = votes.iter().filter(|vote| self.witnesses.contains(&vote.index)).count();
+            let are_witnesses_replaced = replaced_count > self.witnesses.len() / 2 && pending_count == 0;
+            if newest.epoch < adopted.epoch && !are_witnesses_replaced {
+                return keep_as(Standing::Outdated);
+            }
             // Sentinels may spell one master's address differently, and each switch closes all connections.
             if newest.epoch == adopted.epoch && support(adopted) > 0 && support(newest) < self.majority() {
-                return Ok(adopted.clone());
+                return Choice::Keep(Standing::Confirmed);
             }
-            let replaced_count = votes.iter().filter(|vote| self.witnesses.contains(&vote.index)).count();
-            if newest.epoch < adopted.epoch && replaced_count <= self.witnesses.len() / 2 {
-                return Err(if pending_count > 0 { Standing::Undecided } else { Standing::Outdated });
-            }
+            needs_majority |= newest.epoch == adopted.epoch;
         }
-        let is_tied = votes.iter().any(|vote| vote.configuration != newest && rank(vote) == rank(leader));
-        if is_tied && pending_count > 0 {
-            return Err(Standing::Undecided);
+        if needs_majority && support(newest) < self.majority() {
+            return keep_as(Standing::Disputed);
         }
-        Ok(newest.clone())
+        Choice::Adopt(newest.clone())
     }
 }
 
@@ -211,9 +226,22 @@ mod tests {
     }
 
     #[test]
-    fn a_tie_waits_for_the_pending_answers() {
-        check(&[("2@0 1@0 ?", None), ("? ? 1@0", Some(1))]);
-        check(&[("2@0 1@0 ?", None), ("? ? -", Some(2))]);
+    fn epoch_0_needs_a_majority_for_one_master() {
+        check(&[("2@0 1@0 ?", None), ("? ? -", None), ("? ? 3@0", None), ("? ? 1@0", Some(1))]);
+        check(&[("1@0 1@0 ?", Some(1)), ("- 2@0 3@0", Some(1))]);
+    }
+
+    #[test]
+    fn a_successor_is_followed_even_if_the_sentinels_spell_it_differently() {
+        check(&[("1@0 1@0 -", Some(1)), ("2@1 3@1 ?", Some(2))]);
+    }
+
+    #[test]
+    fn a_lower_epoch_waits_for_the_pending_witness() {
+        let mut tally = Tally::new(3);
+        report(&mut tally, "2@5 2@5 2@5");
+        tally.forget_reports();
+        assert_eq!(report(&mut tally, "1@0 1@0 ?"), Some(2));
     }
 
     #[test]

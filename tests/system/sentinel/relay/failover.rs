@@ -67,7 +67,9 @@ fn a_minority_neither_stops_nor_moves_the_clients() {
     setup.relay.until_logged("No majority");
     setup.link();
     // The last answers of all three must be gone before one of them returns.
-    wait_until("each failure is logged", || setup.relay.log().matches("Cannot ask").count() >= 3);
+    for sentinel in &setup.sentinels {
+        setup.relay.until_logged(&format!("Cannot ask a sentinel: 127.0.0.1:{}", sentinel.port));
+    }
 
     let successor = Master::new();
     setup.sentinels[0].switch(successor.port, 6);
@@ -111,7 +113,7 @@ fn only_replaced_sentinels_lower_the_epoch() {
 }
 
 #[test]
-fn clients_wait_for_the_successor_unless_they_give_up() {
+fn clients_wait_for_the_successor_unless_they_close() {
     let setup = Setup::new(&["--master-timeout", "600"]);
     let dead_port = free_port();
     setup.fail_over(dead_port, 6);
@@ -136,6 +138,41 @@ fn clients_wait_for_the_successor_unless_they_give_up() {
         assert_eq!(&request, b"patient");
     }
     assert!(!successor.has_connection());
+}
+
+#[test]
+fn clients_that_closed_while_the_master_was_down_are_dropped_and_delay_nobody() {
+    let setup = Setup::new(&["--master-timeout", "600"]);
+    let port = free_port();
+    setup.fail_over(port, 6);
+    setup.relay.until_logged("(epoch 6)");
+    let mut impatient: Vec<TcpStream> = (0..200).map(|_| setup.relay.connect()).collect();
+    let mut patient = setup.relay.connect();
+    for client in &mut impatient {
+        client.write_all(b"abandoned").expect("a write");
+        client.shutdown(std::net::Shutdown::Write).expect("a half-close");
+    }
+    for client in &mut impatient {
+        assert_eq!(rest(client), b"");
+    }
+    let master = Master::at(port);
+    assert_copied(&mut patient, &mut master.accept());
+    assert!(!master.has_connection());
+}
+
+#[test]
+fn sentinels_that_disagree_in_epoch_0_get_no_clients() {
+    let master = Master::new();
+    let other = Master::new();
+    let sentinels = [other.port, master.port, master.port].map(|port| ScriptedSentinel::start(port, 0));
+    sentinels[2].stop();
+    let ports = sentinels.each_ref().map(|sentinel| sentinel.port);
+    let relay = Relay::start(&ports, &["--master-timeout", "600"]);
+    let mut client = relay.connect();
+    relay.until_logged("The sentinels disagree");
+    sentinels[2].switch(master.port, 0);
+    assert_copied(&mut client, &mut master.accept());
+    assert!(!other.has_connection());
 }
 
 #[test]
@@ -168,6 +205,9 @@ fn a_frozen_relay_forwards_nothing_to_a_former_master() {
         let mut impatient = setup.relay.connect();
         impatient.write_all(b"abandoned").expect("a write");
         impatient.shutdown(std::net::Shutdown::Write).expect("a half-close");
+        for sentinel in &setup.sentinels {
+            sentinel.ignore_open_connections();
+        }
         setup.fail_over(successor.port, 6);
         setup.relay.connect()
     });
