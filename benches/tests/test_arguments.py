@@ -32,6 +32,8 @@ DOCUMENTED = [
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",
     "rebalance a=p b=q --megabytes 9 --cli c",
     "reference --cases small,bgsave --scale 0.1 --program p",
+    "relay --scale 0.5 --idle 9 --program p --haproxy h",
+    "relay-faults --binary p --redis r --faults kill,relay",
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin --preload l",
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
