@@ -1,6 +1,8 @@
 //! Makes a key equal on both servers again, after they have legitimately diverged. Otherwise one such event would cause
 //! further differences.
 
+use std::time::Instant;
+
 use super::Pair;
 use super::expiry::{MISSING, PERSISTENT};
 use super::link::{Link, Target};
@@ -41,12 +43,14 @@ impl Aligner {
         if u64::from(key.db) >= self.database_count {
             return Ok(true);
         }
+        let start = Instant::now();
         let Pair { reference, candidate } = self.ttls(key)?;
+        let between_readings_ms = start.elapsed().as_millis() as i64;
         if reference < 0 || candidate < 0 {
             if reference != candidate || reference == MISSING {
                 return Ok(reference == candidate);
             }
-        } else if (reference - candidate).abs() > tolerance_ms {
+        } else if (reference - candidate).abs() > tolerance_ms + between_readings_ms {
             return Ok(false);
         }
         let name = &key.name[..];
