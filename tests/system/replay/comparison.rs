@@ -218,7 +218,9 @@ fn a_large_hash_that_is_listed_and_deleted_causes_no_difference() {
         "a HSET hash{fields}
          a EVAL local_all=redis.call('hgetall',KEYS[1])_redis.call('del',KEYS[1])_return_all 1 hash
          a HSET hash{fields}
-         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a DEL hash \n a EXEC"
+         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a DEL hash \n a EXEC
+         a HSET hash{fields}
+         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a FLUSHDB \n a EXEC"
     ));
     site.report("", 0);
 }

@@ -35,6 +35,12 @@ fn documents_are_compared_whole() {
 }
 
 #[test]
+fn a_query_is_not_mistaken_for_an_option() {
+    let writes = "a FT.CREATE i SCHEMA t TEXT \n a HMSET x t nocontent n 1 \n a HSET x n 2";
+    assert_eq!(verdict(writes, "nocontent"), "different");
+}
+
+#[test]
 fn another_order_is_a_difference_with_sortby() {
     // The candidate keeps the alias on the index that sorts 10 before 9.
     let site = Site::of(
@@ -77,6 +83,8 @@ fn only_a_near_deadline_excuses_a_different_result() {
 
     let writes = "a FT.CREATE i SCHEMA n NUMERIC \n a HMSET x n 1 \n a EXPIRE x 86400 \n a HSET x n 2";
     assert_eq!(verdict(writes, "@n:[2_2]"), "different");
+    let deleted_at_once = format!("{writes} \n a SET other 1 \n a EXPIRE other 0");
+    assert_eq!(verdict(&deleted_at_once, "@n:[2_2]"), "different");
 }
 
 /// The verdict on a query in both protocols, if the candidate's HSET overwrites no field.

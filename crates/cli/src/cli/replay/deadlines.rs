@@ -73,7 +73,7 @@ fn hash(key: &Key) -> u64 {
     crc64(key.db.into(), &key.name)
 }
 
-/// The time at which the request makes its key expire.
+/// The time at which the request makes its keys expire.
 pub(super) fn key_deadline(request: &Request<'_>, now_ms: i64) -> Option<i64> {
     match &*request.name {
         "expire" | "setex" => deadline(b"ex", request.word(2), now_ms),
@@ -82,6 +82,9 @@ pub(super) fn key_deadline(request: &Request<'_>, now_ms: i64) -> Option<i64> {
         "pexpireat" => deadline(b"pxat", request.word(2), now_ms),
         "set" => deadline_of_option(request, 3, now_ms),
         "getex" => deadline_of_option(request, 2, now_ms),
+        "msetex" => deadline_of_option(request, 2 + 2 * request.keys().len(), now_ms),
+        "restore" if request.has_option("absttl") => deadline(b"pxat", request.word(2), now_ms),
+        "restore" => deadline(b"px", request.word(2), now_ms),
         _ => None,
     }
 }
@@ -111,6 +114,10 @@ fn deadline_of_option(request: &Request<'_>, first_option: usize, now_ms: i64) -
 /// `unit` is one of the options of SET.
 fn deadline(unit: &[u8], amount: &[u8], now_ms: i64) -> Option<i64> {
     let amount = parse_i64(amount)?;
+    // Such a command fails, deletes at once or sets no TTL. None of that depends on a server's clock.
+    if amount <= 0 {
+        return None;
+    }
     let milliseconds = if unit.starts_with(b"ex") { amount.saturating_mul(1000) } else { amount };
     Some(if unit.ends_with(b"at") { milliseconds } else { now_ms.saturating_add(milliseconds) })
 }

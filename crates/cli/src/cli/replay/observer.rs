@@ -85,7 +85,9 @@ impl Calls {
         if call.may_write() {
             self.written_keys.extend(keys.iter().cloned());
         }
-        self.key_deadlines.extend(keys.first().cloned().zip(key_deadline(call, now_ms)));
+        if let Some(deadline) = key_deadline(call, now_ms) {
+            self.key_deadlines.extend(keys.iter().map(|key| (key.clone(), deadline)));
+        }
         self.field_deadlines.extend(keys.first().cloned().zip(field_deadline(call, now_ms)));
         self.has_sort_patterns |= call.has_sort_patterns();
         if !self.generated_keys.is_empty() && call.words.iter().any(|word| has_generated_id(word)) {

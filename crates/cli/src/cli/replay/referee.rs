@@ -105,7 +105,7 @@ impl Referee {
             {
                 replies.candidate = Reply::new(SLOTS_REFUSAL);
             }
-            if transaction_doubt.is_some() && matches!(&*request.name, "flushdb" | "flushall") {
+            if transaction_doubt.is_some() && request.is_flush() {
                 // The transaction's later writes are suspects, and are realigned below.
                 self.aligner.repeat_flush(request, &has_executed(round, index))?;
             }
@@ -181,17 +181,22 @@ impl Referee {
                 && let [source, .., destination] = &request.keys()[..]
             {
                 self.field_deadlines.inherit(source, destination);
-                self.key_deadlines.inherit(source, destination);
+                // Within the database, the destination's TTL is read after the batch.
+                if destination.db != source.db {
+                    self.key_deadlines.inherit(source, destination);
+                }
             }
             if let Some(deadline) = key_deadline(request, start_unix_ms) {
-                self.key_deadlines.insert(&key_at(1), deadline);
+                for key in request.keys() {
+                    self.key_deadlines.insert(&key, deadline);
+                }
             }
         }
         if has_set_ttl {
             self.expiry.note_write(elapsed);
         }
         let tolerance_ms = self.expiry.tolerance_ms(elapsed);
-        // Other commands set TTLs too, such as RESTORE and MSETEX.
+        // Other commands set TTLs too, such as RENAME and those of modules.
         for (key, ttl) in round.keys.iter().zip(&round.exchanges.reference.ttls_after) {
             let deadline = start_unix_ms.saturating_add(*ttl);
             let nearby = deadline - tolerance_ms..=deadline.saturating_add(tolerance_ms);
@@ -314,8 +319,8 @@ impl Referee {
         let commands = || batch.requests.iter().filter(|request| !request.is_script());
         for key in &round.calls.listed_hashes {
             // The encoding of a hash that the batch has deleted is unknown.
-            let is_written =
-                round.calls.written_keys.contains(key) || commands().any(|command| command.may_write_key(key));
+            let is_written = round.calls.written_keys.contains(key)
+                || commands().any(|command| command.is_flush() || command.may_write_key(key));
             if self.aligner.has_unordered_fields(key)?.unwrap_or(is_written) {
                 return Ok(true);
             }

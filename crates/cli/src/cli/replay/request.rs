@@ -69,6 +69,10 @@ impl<'t> Request<'t> {
         matches!(&*self.name, "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro")
     }
 
+    pub(super) fn is_flush(&self) -> bool {
+        matches!(&*self.name, "flushdb" | "flushall")
+    }
+
     /// Is this a SORT that reads further keys?
     pub(super) fn has_sort_patterns(&self) -> bool {
         matches!(&*self.name, "sort" | "sort_ro") && (self.has_option("by") || self.has_option("get"))

@@ -26,6 +26,8 @@ enum Likeness {
 struct Query<'a> {
     sort_field: Option<&'a [u8]>,
     is_knn: bool,
+    /// Does the reply's total count all matches? An optimized query can stop counting at its limit.
+    has_exact_total: bool,
     /// The names that the query gives to vector distances.
     distance_aliases: Vec<&'a [u8]>,
 }
@@ -77,7 +79,10 @@ impl<'a> Query<'a> {
             distance_aliases.extend(aliases.map(|pair| resolve_parameter(request, pair[1])));
         }
         let sort_field = option_value(request, b"sortby").map(|name| name.strip_prefix(b"@").unwrap_or(name));
-        Query { sort_field, is_knn, distance_aliases }
+        let is_optimized_by_default = option_value(request, b"dialect") == Some(b"4");
+        let is_optimized =
+            has_flag(request, "withoutcount") || is_optimized_by_default && !has_flag(request, "withcount");
+        Query { sort_field, is_knn, has_exact_total: !is_optimized, distance_aliases }
     }
 
     fn is_distance(&self, field: &[u8]) -> bool {
@@ -146,7 +151,7 @@ impl<'a> Query<'a> {
 
     /// Can a correct candidate have returned other documents instead of the `missing` ones?
     fn can_select_differently(&self, reference: &Results, candidate: &Results, missing: &[&Document]) -> bool {
-        let is_whole = reference.documents.len() as i64 == reference.total;
+        let is_whole = self.has_exact_total && reference.documents.len() as i64 == reference.total;
         if self.is_knn && !self.sort_field.is_some_and(|field| self.is_distance(field)) {
             // A tie for the last neighbor can change any position.
             let [expected, actual] = [reference, candidate].map(|results| self.sorted_distances(results));
@@ -236,14 +241,19 @@ fn entries(map: &Reply) -> Entries {
 fn entry_names(request: &Request<'_>) -> Vec<&'static str> {
     let mut names = vec!["id"];
     for (option, name) in [("withscores", "score"), ("withpayloads", "payload"), ("withsortkeys", "sortkey")] {
-        if request.has_option(option) {
+        if has_flag(request, option) {
             names.push(name);
         }
     }
-    if !request.has_option("nocontent") && option_value(request, b"return") != Some(b"0") {
+    if !has_flag(request, "nocontent") && option_value(request, b"return") != Some(b"0") {
         names.push("extra_attributes");
     }
     names
+}
+
+/// Is this keyword among the arguments after the query?
+fn has_flag(request: &Request<'_>, keyword: &str) -> bool {
+    request.words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
 }
 
 /// The argument that follows a keyword after the query.
