@@ -176,7 +176,8 @@ impl Node {
         self.info.text("cluster_pinned_databases")
     }
 
-    async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
+    /// Queries a node that `seed` lists. A failure is stored in `error`.
+    pub async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
         let mut result = Node::query_expecting(client, &member.address, &member.id).await;
         // If the seed node is unreachable at its own address, try the seed address. That address is only the fallback,
         // because it may belong to a load balancer.

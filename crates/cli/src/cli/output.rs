@@ -70,6 +70,11 @@ pub(super) fn printable(text: &str) -> String {
     out
 }
 
+/// Escapes a key or a prefix so that it fits on one line and has no invisible characters.
+pub(super) fn escape(name: &[u8]) -> String {
+    str::from_utf8(name).map_or_else(|_| name.escape_ascii().to_string(), |text| text.escape_debug().to_string())
+}
+
 /// Aligns rows under a header of space-separated titles.
 pub(super) fn table(header: &str, mut rows: Vec<Vec<String>>) -> String {
     rows.insert(0, header.split(' ').map(str::to_owned).collect());

@@ -9,15 +9,35 @@ use crate::admin::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits for an interrupting signal. Ctrl-Z interrupts too, because servers would keep holding memory for a suspended
-/// tool. Without a terminal, as under nohup, SIGHUP is ignored.
-pub(super) async fn interruption<T>() -> Result<T> {
-    let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
-    let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM, libc::SIGQUIT, libc::SIGTSTP]);
-    let is_hung_up = flag(&[libc::SIGHUP]);
-    while !(is_interrupted.load(Ordering::Relaxed) || has_terminal && is_hung_up.load(Ordering::Relaxed)) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+/// Ctrl-Z interrupts too, because servers would keep holding memory for a suspended tool. Without a terminal, as under
+/// nohup, SIGHUP is ignored.
+pub(super) struct Interruption {
+    has_terminal: bool,
+    is_interrupted: Arc<AtomicBool>,
+    is_hung_up: Arc<AtomicBool>,
+}
+
+impl Interruption {
+    /// Installs the signal handlers.
+    pub(super) fn new() -> Interruption {
+        Interruption {
+            has_terminal: io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal(),
+            is_interrupted: flag(&[libc::SIGINT, libc::SIGTERM, libc::SIGQUIT, libc::SIGTSTP]),
+            is_hung_up: flag(&[libc::SIGHUP]),
+        }
     }
+
+    pub(super) async fn wait(&self) {
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+        while !(is_set(&self.is_interrupted) || self.has_terminal && is_set(&self.is_hung_up)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Fails at an interrupting signal.
+pub(super) async fn interruption<T>() -> Result<T> {
+    Interruption::new().wait().await;
     bail!("interrupted")
 }
 

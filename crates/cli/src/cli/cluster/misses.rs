@@ -10,7 +10,7 @@ use super::Seed;
 use super::status::size;
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::{Result, bail};
-use crate::cli::output::{Outcome, counted, folded_table, table, wrap};
+use crate::cli::output::{Outcome, counted, escape, folded_table, table, wrap};
 use crate::cli::session::Session;
 
 #[derive(Args)]
@@ -149,9 +149,4 @@ fn to_json(report: &Report) -> Value {
 
 fn percent(mark: &str, part: u64, whole: u64) -> String {
     if whole == 0 { "-".into() } else { format!("{mark}{:.1}%", 100.0 * part as f64 / whole as f64) }
-}
-
-/// Escapes a prefix so that it fits on one line and has no invisible characters.
-fn escape(prefix: &[u8]) -> String {
-    str::from_utf8(prefix).map_or_else(|_| prefix.escape_ascii().to_string(), |text| text.escape_debug().to_string())
 }

@@ -11,6 +11,7 @@ mod early_election;
 mod eviction;
 pub(super) mod failover;
 mod fix;
+mod hotkeys;
 pub(super) mod join;
 mod lost_shard;
 mod misses;
@@ -52,6 +53,9 @@ pub(super) enum Command {
     Check(check::Arguments),
     /// Show hits, causes of misses and memory by key prefix, and the hit ratio at other sizes
     Misses(misses::Arguments),
+    /// Measure all nodes at once, and show the hottest keys and the busiest shards
+    #[command(after_help = "Exit code: 1 if the keys of a node could not be measured.")]
+    Hotkeys(hotkeys::Arguments),
     /// Add masters and move slots to them, or add replicas
     AddNode(add_node::Arguments),
     /// Move all slots off nodes, then remove the nodes
@@ -107,6 +111,7 @@ impl Command {
             | Command::Spread(spread::Arguments { seed, .. })
             | Command::Check(check::Arguments { seed, .. })
             | Command::Misses(misses::Arguments { seed, .. })
+            | Command::Hotkeys(hotkeys::Arguments { seed, .. })
             | Command::RemoveNode(remove_node::Arguments { seed, .. })
             | Command::Rebalance(rebalance::Arguments { seed, .. })
             | Command::Fix(fix::Arguments { seed, .. })
@@ -136,6 +141,7 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
         Command::Status(seed) => Box::pin(status::run(session, seed.address())),
         Command::Check(arguments) => Box::pin(check::run(session, arguments)),
         Command::Misses(arguments) => Box::pin(misses::run(session, arguments)),
+        Command::Hotkeys(arguments) => Box::pin(hotkeys::run(session, arguments)),
         Command::AddNode(arguments) => Box::pin(add_node::run(session, arguments)),
         Command::RemoveNode(arguments) => Box::pin(remove_node::run(session, arguments)),
         Command::Rebalance(arguments) => Box::pin(rebalance::run(session, arguments)),
