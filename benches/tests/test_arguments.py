@@ -27,6 +27,7 @@ DOCUMENTED = [
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
     "pauses --keys 9 --events save,connections --program p --also b=q",
+    "peak-memory --megabytes 64 --median 1000 --rate 500 --buffer-limits default --timeout 9 --program p",
     "proxy --scale 0.5 --program p --redis r --twemproxy t",
     "purge --program p --keys 9",
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",

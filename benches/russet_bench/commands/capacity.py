@@ -15,6 +15,7 @@ from functools import partial
 from statistics import mean
 
 from .. import cluster, memcached, options, probes
+from ..client import Client
 from ..launcher import Program, free_port, launch
 from ..report import Metric, Report
 from .compare import builds_and_rivals
@@ -67,12 +68,24 @@ class Dataset:
     def batches(self) -> Iterator[dict[bytes, list[bytes]]]:
         remaining = (self.megabytes << 20) * 3 // 2
         while remaining > 0:
-            keys = [b"app:cache:%026x" % self._rng.getrandbits(104) for _ in range(BATCH_KEYS)]
-            batch = {key: self.shape.words(self._rng) for key in keys}
-            for key, words in batch.items():
-                self._payloads[key] = len(key) + sum(map(len, words))
-                remaining -= self._payloads[key]
+            batch = self.batch(BATCH_KEYS)
+            remaining -= sum(self._payloads[key] for key in batch)
             yield batch
+
+    def batch(self, key_count: int) -> dict[bytes, list[bytes]]:
+        keys = [b"app:cache:%026x" % self._rng.getrandbits(104) for _ in range(key_count)]
+        batch = {key: self.shape.words(self._rng) for key in keys}
+        for key, words in batch.items():
+            self._payloads[key] = len(key) + sum(map(len, words))
+        return batch
+
+    def payload_bytes(self, client: Client) -> float:
+        """Estimates the payload that a server still holds."""
+
+        def exist(keys: list[bytes]) -> list[bool]:
+            return [reply == 1 for reply in client.pipeline([("EXISTS", key) for key in keys])]
+
+        return client.integer("DBSIZE") * self.mean_payload(exist)
 
     def mean_payload(self, exist: Callable[[list[bytes]], list[bool]]) -> float:
         """The mean over the remaining keys, because eviction may depend on a key's size."""
@@ -115,11 +128,7 @@ def measure(program: Program, dataset: Dataset) -> float:
                 client.fill((dataset.shape.command, key, *words) for key, words in batch.items())
                 client.fill(("EXPIRE", key, TTL_SECONDS) for key in batch)
         time.sleep(SETTLING_SECONDS)
-
-        def exist(keys: list[bytes]) -> list[bool]:
-            return [reply == 1 for reply in client.pipeline([("EXISTS", key) for key in keys])]
-
-        return probes.anonymous_bytes(server) / client.integer("DBSIZE") / dataset.mean_payload(exist)
+        return probes.anonymous_bytes(server) / dataset.payload_bytes(client)
 
 
 def measure_memcached(program: Program, dataset: Dataset) -> float:
