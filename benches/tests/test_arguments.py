@@ -43,7 +43,7 @@ DOCUMENTED = [
     "slow-link --binary p --redis r --keys 9 --cases restore,cpu",
     "soak a=p b=q --seconds 9 --event-seconds 3 --rate 9 --megabytes 9 --output d",
     "stalls --binary p --keys 9 --realtime",
-    "strings --scale 0.5 --program p --also b=q",
+    "strings --sizes 200,1000000 --scale 0.5 --program p --also b=q",
     "sync-replication --seconds 1 --program p --valkey v",
     "timeseries --binary p --module m --redis r --preload l --scale 0.5",
     "values --threads 2 --sizes 10,512 --scale 0.5 --program p",
