@@ -85,17 +85,19 @@ impl Sketch {
         self.keys.retain(|_, key| score(key) > median);
     }
 
-    /// Merges another sketch into this one.
-    fn merge(&mut self, other: &Sketch) {
-        for (hash, key) in &other.keys {
-            let known = self.keys.entry(*hash).or_insert_with(|| HotKey { weights: [0; 2], ..key.clone() });
-            for (sum, weight) in known.weights.iter_mut().zip(key.weights) {
-                *sum += weight;
+    /// The keys of both sketches, each once, with the sums of their weights.
+    fn merged<'a>(&'a self, other: &'a Sketch) -> Vec<Weighted<'a>> {
+        let mut merged = Vec::with_capacity(self.keys.len() + other.keys.len());
+        let mut others = other.keys.iter().peekable();
+        for (hash, key) in &self.keys {
+            while let Some((_, earlier)) = others.next_if(|(other_hash, _)| *other_hash < hash) {
+                merged.push(Weighted::of(earlier));
             }
+            let more = others.next_if(|(other_hash, _)| *other_hash == hash).map_or([0; 2], |(_, same)| same.weights);
+            merged.push(Weighted { key, weights: [key.weights[0] + more[0], key.weights[1] + more[1]] });
         }
-        for (total, more) in self.totals.iter_mut().zip(other.totals) {
-            *total += more;
-        }
+        merged.extend(others.map(|(_, later)| Weighted::of(later)));
+        merged
     }
 
     /// The sum of one metric over all keys, including dropped keys.
@@ -105,13 +107,42 @@ impl Sketch {
 
     /// The top keys by one measure, in descending order.
     pub fn top(&self, measure: usize, count: usize) -> Vec<&HotKey> {
-        // Most commands take less than the clock's resolution of a microsecond, so the other metric breaks ties.
-        let weights = |key: &HotKey| Reverse((key.weights[measure], key.weights[1 - measure]));
-        let mut keys: Vec<&HotKey> = self.keys.values().collect();
-        keys.sort_unstable_by(|a, b| (weights(a), a.db, &a.key).cmp(&(weights(b), b.db, &b.key)));
-        keys.truncate(count);
-        keys
+        let keys: Vec<Weighted<'_>> = self.keys.values().map(Weighted::of).collect();
+        heaviest(&keys, measure, count).into_iter().map(|top| top.key).collect()
     }
+}
+
+/// A key with its cost in one sketch or in several.
+#[derive(Clone, Copy)]
+struct Weighted<'a> {
+    key: &'a HotKey,
+    weights: [u64; 2],
+}
+
+impl<'a> Weighted<'a> {
+    fn of(key: &'a HotKey) -> Weighted<'a> {
+        Weighted { key, weights: key.weights }
+    }
+
+    /// A heavier key has a lower rank.
+    fn rank(&self, measure: usize) -> Reverse<[u64; 2]> {
+        // Most commands take less than the clock's resolution of a microsecond, so the other metric breaks ties.
+        Reverse([self.weights[measure], self.weights[1 - measure]])
+    }
+}
+
+/// The top keys by one measure, in descending order. Most sampled keys tie, so names are compared only among the top.
+fn heaviest<'a>(keys: &[Weighted<'a>], measure: usize, count: usize) -> Vec<Weighted<'a>> {
+    let mut top: Vec<Weighted<'a>> = Vec::new();
+    for key in keys {
+        if top.len() < count || top.last().is_some_and(|last| key.rank(measure) < last.rank(measure)) {
+            let index = top.partition_point(|known| known.rank(measure) <= key.rank(measure));
+            top.insert(index, *key);
+            top.truncate(count);
+        }
+    }
+    top.sort_unstable_by_key(|top| (top.rank(measure), top.key.db, &top.key.key));
+    top
 }
 
 /// The options of HOTKEYS START.
@@ -353,22 +384,19 @@ pub(crate) fn write(
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;
     hotkeys.rotate_periods(now);
-    let mut all = Sketch::default();
-    if is_tracking {
-        for period in &hotkeys.periods {
-            all.merge(period);
-        }
-    }
-    let seconds = if all.keys.is_empty() { 0 } else { now.since(hotkeys.shown_since).div_ceil(1_000_000) };
+    let [current, previous] = &hotkeys.periods;
+    let all = if is_tracking { current.merged(previous) } else { Vec::new() };
+    let seconds = if all.is_empty() { 0 } else { now.since(hotkeys.shown_since).div_ceil(1_000_000) };
     // Writing to a string cannot fail.
     let _ = write!(out, "hotkeys_tracking:{}\r\nhotkeys_seconds:{seconds}\r\n", u8::from(is_tracking));
     if let Some(session) = &hotkeys.session {
         let _ = write!(out, "hotkeys-tracking-active:{}\r\n", u8::from(session.end(now).is_none()));
     }
     for (name, measure) in [("requests", 0), ("bytes", 1)] {
-        for (index, key) in all.top(measure, SHOWN).into_iter().enumerate() {
-            let [requests, bytes] = key.weights;
-            let percent = key.weights[measure] as f64 * 100.0 / all.totals[measure].max(1) as f64;
+        let total = current.total(measure) + previous.total(measure);
+        for (index, Weighted { key, weights }) in heaviest(&all, measure, SHOWN).into_iter().enumerate() {
+            let [requests, bytes] = weights;
+            let percent = weights[measure] as f64 * 100.0 / total.max(1) as f64;
             let is_visible = may_see(key.db, &key.key, key.key.len() >= KEY_BYTES_MAX);
             let _ = write!(
                 out,
@@ -405,6 +433,29 @@ mod tests {
         let top = sketch.top(0, 10);
         let ranks: Vec<u64> = top.iter().map(|key| String::from_utf8_lossy(&key.key)[4..].parse().unwrap()).collect();
         assert!(ranks.iter().all(|rank| *rank <= 12) && ranks[..3] == [1, 2, 3], "{ranks:?}");
+    }
+
+    #[test]
+    fn two_periods_rank_like_one_sketch_of_all_their_requests() {
+        let mut rng = Rng::new(7);
+        let mut periods = [Sketch::default(), Sketch::default()];
+        let mut whole = Sketch::default();
+        for round in 0..600 {
+            let number = rng.below(400);
+            let weights = [1, rng.below(1 << 30)];
+            for sketch in [&mut periods[round % 2], &mut whole] {
+                sketch.add(number, DbIndex(0), number.to_string().as_bytes(), weights);
+            }
+        }
+        let merged = periods[0].merged(&periods[1]);
+        for (measure, count) in [(0, 0), (0, 10), (1, 10), (1, 1000)] {
+            let mut expected: Vec<_> = whole.keys.values().map(|key| (key.weights, &key.key)).collect();
+            expected.sort_by_key(|&(weights, name)| (Reverse((weights[measure], weights[1 - measure])), name));
+            expected.truncate(count);
+            let actual: Vec<_> =
+                heaviest(&merged, measure, count).iter().map(|top| (top.weights, &top.key.key)).collect();
+            assert_eq!(actual, expected);
+        }
     }
 
     #[test]
