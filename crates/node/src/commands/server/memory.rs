@@ -244,12 +244,12 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut table_bytes = 0;
     for index in 0..server.keyspace.databases() {
         let db = DbIndex(index as u16);
-        let (_, table, expires) = server.keyspace.db_overhead(db);
         let is_empty = server.keyspace.db_size(db).0 == 0;
         // Skip empty databases except the caller's, which may still hold a table.
         if is_empty && db != own {
             continue;
         }
+        let (_, table, expires) = server.keyspace.db_overhead(db);
         if !is_empty {
             table_bytes += table;
         }
@@ -294,9 +294,13 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     int(reply, "rss-overhead.bytes", excess(rss, allocator.resident));
     float(reply, "fragmentation", ratio(rss, memory.used));
     int(reply, "fragmentation.bytes", excess(rss, memory.used));
+    let mut field = String::with_capacity(64);
     for (name, used, budget) in memory.accounts(server) {
-        int(reply, &format!("account.{name}.used"), used as i64);
-        int(reply, &format!("account.{name}.budget"), budget as i64);
+        for (suffix, bytes) in [(".used", used), (".budget", budget)] {
+            field.clear();
+            field.extend(["account.", name, suffix]);
+            int(reply, &field, bytes as i64);
+        }
     }
     reply.map_at(mark, count + ratios + databases);
     Ok(Outcome::Done)
