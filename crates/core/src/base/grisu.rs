@@ -79,7 +79,8 @@ fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
     let to_own = upper - own;
     let mut room = upper - lower;
     let one = 1u64 << point;
-    let mut whole = upper >> point;
+    // A division of 32 bits is several times faster.
+    let mut whole = (upper >> point) as u32;
     let mut part = upper & (one - 1);
     let mut digits = Vec::with_capacity(20);
     let push = |digit: u64, digits: &mut Vec<u8>| {
@@ -87,13 +88,13 @@ fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
             digits.push(b'0' + digit as u8);
         }
     };
-    for kappa in (0..10).rev() {
-        let unit = 10u64.pow(kappa);
-        push(whole / unit, &mut digits);
+    for kappa in (0..=whole.checked_ilog10().unwrap_or(0)).rev() {
+        let unit = 10u32.pow(kappa);
+        push(u64::from(whole / unit), &mut digits);
         whole %= unit;
-        let rest = (whole << point) + part;
+        let rest = (u64::from(whole) << point) + part;
         if rest <= room {
-            round_last(&mut digits, room, rest, unit << point, to_own);
+            round_last(&mut digits, room, rest, u64::from(unit) << point, to_own);
             return (digits, kappa as i32);
         }
     }
