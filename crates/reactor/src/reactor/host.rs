@@ -321,7 +321,7 @@ impl Host for RealHost {
     }
 
     fn memory_limit(&mut self) -> usize {
-        if let Some(cgroup) = Cgroup::find(|path| fs::read_to_string(path).ok()) {
+        if let Some(cgroup) = Cgroup::find(sys::read_kernel_file) {
             self.cgroup = cgroup;
         }
         self.cgroup.limit.into_iter().chain([sys::physical_bytes()]).filter(|&limit| limit > 0).min().unwrap_or(0)
@@ -332,7 +332,7 @@ impl Host for RealHost {
     }
 
     fn socket_memory(&mut self, limit: usize) -> usize {
-        self.cgroup.socket_bytes(limit, |path| fs::read_to_string(path).ok()).unwrap_or(0)
+        self.cgroup.socket_bytes(limit, sys::read_kernel_file).unwrap_or(0)
     }
 
     fn cpu_count(&self) -> usize {

@@ -10,10 +10,13 @@ pub(crate) use portable::*;
 
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod linux {
+    use std::fs::{self, File};
+    use std::io;
     use std::os::fd::{AsRawFd, BorrowedFd};
     use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::fs::FileExt;
     use std::os::unix::net::SocketAddr;
-    use std::{fs, io};
+    use std::sync::OnceLock;
 
     use socket2::{Protocol, Socket};
 
@@ -258,19 +261,34 @@ mod linux {
 
     /// The resident set size; zero if unknown.
     pub fn resident_bytes() -> usize {
-        second_field("/proc/self/statm").unwrap_or(0) * sys::page_bytes()
+        let [resident, _] = resident_pages().unwrap_or_default();
+        resident * sys::page_bytes()
     }
 
     /// The resident set size without file-backed pages; zero if unknown.
     pub fn anonymous_bytes() -> usize {
-        let text = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages = |index: usize| text.split_whitespace().nth(index).and_then(|word| word.parse().ok()).unwrap_or(0);
-        usize::saturating_sub(pages(1), pages(2)) * sys::page_bytes()
+        let [resident, file_backed] = resident_pages().unwrap_or_default();
+        resident.saturating_sub(file_backed) * sys::page_bytes()
+    }
+
+    /// The number of all resident pages, and of the file-backed ones among them. Call this only after daemonizing.
+    fn resident_pages() -> Option<[usize; 2]> {
+        // Cron reads this file in every run, and opening it costs several times as much as reading it.
+        static STATM: OnceLock<File> = OnceLock::new();
+        if STATM.get().is_none() {
+            let file = File::open("/proc/self/statm").ok()?;
+            STATM.get_or_init(|| file);
+        }
+        let mut buffer = [0; 128];
+        let len = STATM.get()?.read_at(&mut buffer, 0).ok()?;
+        let mut numbers = str::from_utf8(&buffer[..len]).ok()?.split(' ').skip(1).map(|word| word.parse().ok());
+        Some([numbers.next()??, numbers.next()??])
     }
 
     /// The machine's memory; zero if unknown.
     pub fn physical_bytes() -> usize {
-        second_field("/proc/meminfo").unwrap_or(0) * 1024
+        let text = sys::read_kernel_file("/proc/meminfo".as_ref()).unwrap_or_default();
+        text.split_whitespace().nth(1).and_then(|kilobytes| kilobytes.parse().ok()).unwrap_or(0) * 1024
     }
 
     /// How many more bytes the process may map below `RLIMIT_AS` and `RLIMIT_DATA`. None if it has neither limit.
@@ -287,10 +305,6 @@ mod linux {
             Some(usize::try_from(limit.rlim_cur).ok()?.saturating_sub(mapped_kb * 1024))
         };
         [remainder(libc::RLIMIT_AS, "VmSize:"), remainder(libc::RLIMIT_DATA, "VmData:")].into_iter().flatten().min()
-    }
-
-    fn second_field(path: &str) -> Option<usize> {
-        fs::read_to_string(path).ok()?.split_whitespace().nth(1)?.parse().ok()
     }
 
     /// The process's adjustment for the out-of-memory killer.

@@ -131,6 +131,14 @@ pub(super) fn rusage_seconds(who: i32) -> [f64; 2] {
     [usage.ru_stime, usage.ru_utime].map(|time| time.tv_sec as f64 + time.tv_usec as f64 / 1e6)
 }
 
+/// Reads a file of /proc or /sys. Such a file reports no size, so `read_to_string` would take many small reads.
+pub(super) fn read_kernel_file(path: &std::path::Path) -> Option<String> {
+    let mut text = String::with_capacity(8192);
+    let mut file = std::fs::File::open(path).ok()?;
+    std::io::Read::read_to_string(&mut file, &mut text).ok()?;
+    Some(text)
+}
+
 /// The kernel's name and release, and the CPU architecture.
 pub(super) fn operating_system() -> String {
     // SAFETY: utsname is plain data for which zeros are valid; its strings are NUL-terminated even if the call fails.
