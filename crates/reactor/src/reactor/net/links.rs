@@ -420,7 +420,8 @@ impl MainLoop {
             return false;
         }
         let result = line.read(&mut self.read_buffer);
-        let is_unbuffered = id.owner == LinkOwner::Proxy && matches!(line.socket, Socket::Tcp(_));
+        let is_unbuffered =
+            matches!(id.owner, LinkOwner::Proxy | LinkOwner::Master) && matches!(line.socket, Socket::Tcp(_));
         drop(line);
         match result {
             Ok(0) => {
@@ -429,8 +430,8 @@ impl MainLoop {
                 false
             }
             Ok(count) => {
-                // A short read of an unbuffered socket has drained it, so no further read is needed. This saves the
-                // proxy port a system call for each batch.
+                // A short read of an unbuffered socket has drained it, so no further read is needed. This saves a
+                // replica and the proxy port a system call for each batch.
                 link.may_hold_more = !is_unbuffered || link.has_ended || count == READ_BYTES_MAX;
                 self.node.link_received(id, &self.read_buffer[..count]);
                 true
