@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use super::connection::Connection;
 
 /// The number of sockets that an ordinary turn closes.
-const CLOSED_PER_TURN: usize = 8;
+pub(super) const CLOSED_PER_TURN: usize = 8;
 
 /// Sockets that no poll watches and no client owns. Each new connection closes one, so that the queue does not keep
 /// descriptors from new clients.
@@ -33,9 +33,8 @@ impl Departed {
         }
     }
 
-    /// Closes one turn's share of the sockets. `stretch` is the factor of `time_share::stretch`.
-    pub(super) fn close_slice(&mut self, stretch: u64) {
-        for _ in 0..self.0.len().min(CLOSED_PER_TURN * stretch as usize) {
+    pub(super) fn close_slice(&mut self, count_max: usize) {
+        for _ in 0..self.0.len().min(count_max) {
             self.close_one();
         }
     }

@@ -306,7 +306,9 @@ impl MainLoop {
         }
         self.resume_reading();
         if !self.departed.is_empty() {
-            self.departed.close_slice(crate::time_share::stretch(&self.node.server));
+            // Waiting requests are more urgent than sockets whose peers have gone.
+            let per_turn = if self.unread.is_empty() { departed::CLOSED_PER_TURN } else { 1 };
+            self.departed.close_slice(per_turn * crate::time_share::stretch(&self.node.server) as usize);
             phases.end("accept");
         }
         // Accept new connections only after established clients have been served.
