@@ -39,6 +39,7 @@ russet_core::workspace_methods! {
     ClientsMethods for Clients {
         fn ext(self: &Self, index: ClientIndex) -> Option<&ClientExt>;
         fn ext_mut(self: &mut Self, index: ClientIndex) -> Option<&mut ClientExt>;
+        fn next_index_after(self: &Self, index: ClientIndex) -> Option<ClientIndex>;
         fn resume_output(self: &mut Self, index: ClientIndex);
     }
     CommandEntryMethods for CommandEntry {

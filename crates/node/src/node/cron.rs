@@ -10,7 +10,7 @@ use crate::keyspace::OnDue;
 use crate::prelude::*;
 use crate::server::client::tracking;
 use crate::server::metrics::history;
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
@@ -39,7 +39,8 @@ const POLL_ALL_US: u64 = 50_000;
 #[derive(Debug, Default)]
 pub(super) struct Cron {
     last: Option<MonoTime>,
-    next_client: ClientId,
+    /// The client that `clients_cron` has checked last.
+    last_client: ClientIndex,
     /// All requests that arrived before this time have been read. Idle time is measured up to here, because after a
     /// stall of the event loop, a client that looks idle may have a request in its socket.
     read_until: MonoTime,
@@ -339,9 +340,8 @@ impl Node {
         self.cron.note_reading_progress(now, self.scheduler.unread_since);
         for _ in 0..count.min(self.server.clients.len()) {
             let server = &mut self.server;
-            let Some(id) = server.clients.next_after(self.cron.next_client) else { return };
-            self.cron.next_client = id;
-            let Some(index) = server.clients.index_of(id) else { continue };
+            let Some(index) = server.clients.next_index_after(self.cron.last_client) else { return };
+            self.cron.last_client = index;
             crate::dispatch::deliver::check_output_limit(server, index);
             memory::count_client(&mut server.clients, &mut server.client_memory, index);
             backpressure::note_output_sent(server, index);
@@ -378,6 +378,7 @@ impl Node {
                 && self.cron.read_until.since(client.last_interaction) / 1_000_000 > timeout
             {
                 super::log_closing(client, "idle");
+                let id = client.id;
                 server.close_client(id, false);
             }
             server.stats.client_recent_max_output_buffer = server.stats.client_recent_max_output_buffer.max(output);

@@ -526,6 +526,13 @@ impl Clients {
         self.by_id.range(after).next().or_else(|| self.by_id.iter().next()).map(|(&id, _)| id)
     }
 
+    /// The next occupied index after `index`, wrapping around to the first.
+    pub(crate) fn next_index_after(&self, index: ClientIndex) -> Option<ClientIndex> {
+        let start = (index.as_usize() + 1).min(self.by_index.len());
+        let mut indexes = (start..self.by_index.len()).chain(0..start);
+        indexes.find(|&index| self.by_index[index].is_some()).map(|index| ClientIndex(index as u32))
+    }
+
     pub(crate) fn check_invariants(&self) {
         let mut sum = ClientUsage::default();
         for client in self.iter() {
