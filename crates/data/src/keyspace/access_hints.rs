@@ -32,10 +32,11 @@ use crate::storage::{EntryRef, Table};
 
 /// The size at which a batch is complete. The segment in progress may add to it.
 const BATCH_BYTES: usize = 96 << 10;
-/// The most and the fewest keys that the scan visits for one batch.
+/// The most and the fewest keys that the scan visits for one batch. Each batch wakes both servers, so a quiet master
+/// waits until it may visit the minimum.
 const BATCH_KEYS_MAX: usize = 8192;
-const BATCH_KEYS_MIN: usize = 256;
-/// The number of keys that the scan may visit for each access.
+const BATCH_KEYS_MIN: usize = 2048;
+/// The number of keys that the scan may visit for each access. A step without any access counts as one.
 const KEYS_PER_ACCESS: usize = 256;
 /// Longer keys get no hints.
 const KEY_BYTES_MAX: usize = 1024;
@@ -89,15 +90,15 @@ struct Pace {
 }
 
 impl Pace {
-    /// The number of keys to visit in this step. `accesses` is their current count.
+    /// The number of keys to visit in this step, which can be zero. `accesses` is their current count.
     fn next_step(&mut self, accesses: u64, total_keys: usize) -> usize {
         let new_accesses = accesses.wrapping_sub(self.accesses) as usize;
         self.accesses = accesses;
-        let earned_keys = new_accesses.saturating_mul(KEYS_PER_ACCESS);
+        let earned_keys = new_accesses.max(1).saturating_mul(KEYS_PER_ACCESS);
         // The rest of the current pass and the next pass find every access so far, so more credit is useless.
         let credit_max = 2 * (total_keys + BATCH_KEYS_MAX);
         self.credit_keys = self.credit_keys.saturating_add(earned_keys).min(credit_max);
-        self.credit_keys.clamp(BATCH_KEYS_MIN, BATCH_KEYS_MAX)
+        if self.credit_keys < BATCH_KEYS_MIN.min(total_keys) { 0 } else { self.credit_keys.min(BATCH_KEYS_MAX) }
     }
 }
 
@@ -163,6 +164,9 @@ impl AccessScan {
         }
         let paced_keys = self.pace.next_step(accesses, keyspace.total_keys());
         let step_keys = if self.has_sent_all() { paced_keys } else { BATCH_KEYS_MAX };
+        if step_keys == 0 {
+            return None;
+        }
         while let Some(db) = keyspace.dbs.get(self.db) {
             if db.table().is_empty() {
                 self.advance_to_next_db();
@@ -223,7 +227,7 @@ impl AccessScan {
             };
             self.hash = next_hash;
         }
-        self.pace.credit_keys = self.pace.credit_keys.saturating_sub(visited);
+        self.pace.credit_keys = self.pace.credit_keys.saturating_sub(visited + segments);
         batch
     }
 
@@ -472,5 +476,20 @@ mod tests {
         };
         assert!(steps_after(1) > 100);
         assert!(steps_after(200) < 10);
+    }
+
+    #[test]
+    fn a_quiet_master_sends_few_batches() {
+        let mut master = filled(1, 1000);
+        let mut scan = AccessScan::default();
+        batches(&mut scan, &master);
+        master.now = UnixMillis(master.now.0 + 10_000);
+        for number in 0..2000 {
+            master.db(DB).lookup_read(format!("key:{number}").as_bytes());
+        }
+        // Only the accesses from here on earn credit.
+        scan.pace = Pace { accesses: master.stats.keyspace_hits + master.dirty, credit_keys: 0 };
+        let batch_count = (0..80).filter_map(|_| scan.next_batch(&master)).count();
+        assert!((5..=10).contains(&batch_count), "{batch_count}");
     }
 }
