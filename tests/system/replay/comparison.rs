@@ -220,9 +220,20 @@ fn a_large_hash_that_is_listed_and_deleted_causes_no_difference() {
          a HSET hash{fields}
          a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a DEL hash \n a EXEC
          a HSET hash{fields}
-         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a FLUSHDB \n a EXEC"
+         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a FLUSHDB \n a EXEC
+         a HSET hash{fields}
+         a EVAL local_all=redis.call('hgetall',KEYS[1])_redis.call('flushdb')_return_all 1 hash
+         a HSET hash{fields}
+         a MULTI \n a EVAL return_redis.call('hgetall',KEYS[1]) 1 hash \n a SWAPDB 0 1 \n a EXEC"
     ));
     site.report("", 0);
+}
+
+#[test]
+fn a_key_that_a_script_has_renamed_keeps_its_deadline() {
+    let rename = "a EVAL return_redis.call('exists',KEYS[1])==1_and_redis.call('rename',KEYS[1],'d') 1 s";
+    let reads = "a EVAL return_redis.call('exists','d') 0\n".repeat(12);
+    Site::of(&format!("a SET s 1 PX 4 \n {rename} \n {reads}").repeat(100)).report("", 0);
 }
 
 #[test]

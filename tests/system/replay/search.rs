@@ -28,6 +28,8 @@ fn documents_are_compared_whole() {
     assert_eq!(verdict(swapped, "*"), "different");
     assert_eq!(verdict(swapped, "* WITHSCORES WITHPAYLOADS RETURN 1 n"), "different");
     assert_eq!(verdict(swapped, "@n:[1_1] NOCONTENT"), "different");
+    assert_eq!(verdict(swapped, "@n:[1_1] NOCONTENT WITHOUTCOUNT"), "different");
+    assert_eq!(verdict(swapped, "@n:[1_1] NOCONTENT WITHOUTCOUNT LIMIT 0 1"), "unchecked");
     assert_eq!(verdict(swapped, "* RETURN 0"), "equal");
     assert_eq!(verdict(swapped, "* SORTBY n NOCONTENT WITHSORTKEYS"), "different");
     assert_eq!(verdict(swapped, "* SORTBY n NOCONTENT"), "unchecked");

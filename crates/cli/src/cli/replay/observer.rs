@@ -37,6 +37,9 @@ pub(super) struct Calls {
     pub(super) listed_hashes: BTreeSet<Key>,
     pub(super) key_deadlines: Vec<(Key, i64)>,
     pub(super) field_deadlines: Vec<(Key, i64)>,
+    /// The sources and destinations of RENAME and its like.
+    pub(super) transfers: Vec<[Key; 2]>,
+    pub(super) has_replaced_database: bool,
     /// Whether a SORT has read keys that `used_keys` lacks.
     pub(super) has_sort_patterns: bool,
     /// Whether any other reply that differs between correct servers may have influenced the script.
@@ -79,7 +82,12 @@ impl Observer {
 
 impl Calls {
     fn add(&mut self, call: &Request<'_>, now_ms: i64) {
-        let is_full = self.used_keys.len() + self.key_deadlines.len() + self.field_deadlines.len() >= KEYS_MAX;
+        let deadline_count = self.key_deadlines.len() + self.field_deadlines.len();
+        let is_full = self.used_keys.len() + deadline_count + self.transfers.len() >= KEYS_MAX;
+        if !is_full {
+            self.transfers.extend(call.transfer());
+        }
+        self.has_replaced_database |= call.replaces_database();
         let keys = if is_full { Vec::new() } else { call.keys() };
         self.used_keys.extend(keys.iter().cloned());
         if call.may_write() {

@@ -171,15 +171,17 @@ impl Referee {
         for (key, deadline) in &calls.field_deadlines {
             self.field_deadlines.insert(key, *deadline);
         }
+        for [source, destination] in &calls.transfers {
+            self.field_deadlines.inherit(source, destination);
+            self.key_deadlines.inherit(source, destination);
+        }
         for request in batch.requests.iter().filter(|request| request.may_write()) {
             let key_at = |index: usize| Key { db: request.db, name: request.word(index).to_vec() };
             if let Some(deadline) = field_deadline(request, start_unix_ms) {
                 self.field_deadlines.insert(&key_at(1), deadline);
                 has_set_ttl = true;
             }
-            if matches!(&*request.name, "rename" | "renamenx" | "copy" | "move")
-                && let [source, .., destination] = &request.keys()[..]
-            {
+            if let Some([source, destination]) = &request.transfer() {
                 self.field_deadlines.inherit(source, destination);
                 // Within the database, the destination's TTL is read after the batch.
                 if destination.db != source.db {
@@ -320,7 +322,8 @@ impl Referee {
         for key in &round.calls.listed_hashes {
             // The encoding of a hash that the batch has deleted is unknown.
             let is_written = round.calls.written_keys.contains(key)
-                || commands().any(|command| command.is_flush() || command.may_write_key(key));
+                || round.calls.has_replaced_database
+                || commands().any(|command| command.replaces_database() || command.may_write_key(key));
             if self.aligner.has_unordered_fields(key)?.unwrap_or(is_written) {
                 return Ok(true);
             }

@@ -73,6 +73,20 @@ impl<'t> Request<'t> {
         matches!(&*self.name, "flushdb" | "flushall")
     }
 
+    /// Can this remove keys that it does not name?
+    pub(super) fn replaces_database(&self) -> bool {
+        self.is_flush() || self.name == "swapdb"
+    }
+
+    /// The source and the destination of a request that gives a value to another key, with its deadlines.
+    pub(super) fn transfer(&self) -> Option<[Key; 2]> {
+        if !matches!(&*self.name, "rename" | "renamenx" | "copy" | "move") {
+            return None;
+        }
+        let [source, .., destination] = &self.keys()[..] else { return None };
+        Some([source.clone(), destination.clone()])
+    }
+
     /// Is this a SORT that reads further keys?
     pub(super) fn has_sort_patterns(&self) -> bool {
         matches!(&*self.name, "sort" | "sort_ro") && (self.has_option("by") || self.has_option("get"))

@@ -9,10 +9,11 @@ use super::Pair;
 use super::reply::Reply;
 use super::request::Request;
 use super::verdict::{Reason, Verdict};
-use crate::base::number::parse_f64;
+use crate::base::number::{parse_f64, parse_u64};
 
 /// Covers the rounding of 32-bit floats. It is relative for distances above 1.
 const DISTANCE_PRECISION: f64 = 1e-6;
+const DEFAULT_PAGE_LEN: usize = 10;
 
 /// The result of comparing one aspect. The greatest of them decides.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,8 +27,9 @@ enum Likeness {
 struct Query<'a> {
     sort_field: Option<&'a [u8]>,
     is_knn: bool,
-    /// Does the reply's total count all matches? An optimized query can stop counting at its limit.
-    has_exact_total: bool,
+    /// An optimized query can stop counting once its page is full.
+    is_optimized: bool,
+    page_len_max: usize,
     /// The names that the query gives to vector distances.
     distance_aliases: Vec<&'a [u8]>,
 }
@@ -82,7 +84,7 @@ impl<'a> Query<'a> {
         let is_optimized_by_default = option_value(request, b"dialect") == Some(b"4");
         let is_optimized =
             has_flag(request, "withoutcount") || is_optimized_by_default && !has_flag(request, "withcount");
-        Query { sort_field, is_knn, has_exact_total: !is_optimized, distance_aliases }
+        Query { sort_field, is_knn, is_optimized, page_len_max: page_len_max(request), distance_aliases }
     }
 
     fn is_distance(&self, field: &[u8]) -> bool {
@@ -90,11 +92,18 @@ impl<'a> Query<'a> {
         self.distance_aliases.contains(&field) || self.is_knn && is_default_name
     }
 
+    fn has_exact_total(&self, results: &Results) -> bool {
+        !self.is_optimized || results.documents.len() < self.page_len_max
+    }
+
     fn compare(&self, reference: &Results, candidate: &Results) -> Likeness {
-        if reference.total != candidate.total || reference.documents.len() != candidate.documents.len() {
+        let has_same_total = reference.total == candidate.total;
+        if reference.documents.len() != candidate.documents.len() || !has_same_total && self.has_exact_total(reference)
+        {
             return Likeness::Different;
         }
-        let mut likeness = if reference.remarks == candidate.remarks { Likeness::Same } else { Likeness::Unknown };
+        let has_same_remarks = reference.remarks == candidate.remarks;
+        let mut likeness = if has_same_total && has_same_remarks { Likeness::Same } else { Likeness::Unknown };
         let mut unmatched: BTreeMap<&Reply, &Document> =
             candidate.documents.iter().map(|document| (&document.id, document)).collect();
         let mut missing = Vec::new();
@@ -151,7 +160,7 @@ impl<'a> Query<'a> {
 
     /// Can a correct candidate have returned other documents instead of the `missing` ones?
     fn can_select_differently(&self, reference: &Results, candidate: &Results, missing: &[&Document]) -> bool {
-        let is_whole = self.has_exact_total && reference.documents.len() as i64 == reference.total;
+        let is_whole = self.has_exact_total(reference) && reference.documents.len() as i64 == reference.total;
         if self.is_knn && !self.sort_field.is_some_and(|field| self.is_distance(field)) {
             // A tie for the last neighbor can change any position.
             let [expected, actual] = [reference, candidate].map(|results| self.sorted_distances(results));
@@ -249,6 +258,12 @@ fn entry_names(request: &Request<'_>) -> Vec<&'static str> {
         names.push("extra_attributes");
     }
     names
+}
+
+/// The count of `LIMIT offset count`.
+fn page_len_max(request: &Request<'_>) -> usize {
+    let limit = request.words.windows(3).skip(3).find(|words| words[0].eq_ignore_ascii_case(b"limit"));
+    limit.and_then(|words| parse_u64(&words[2])).map_or(DEFAULT_PAGE_LEN, |count| count as usize)
 }
 
 /// Is this keyword among the arguments after the query?
