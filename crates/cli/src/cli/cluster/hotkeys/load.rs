@@ -16,7 +16,7 @@ const BUSY_FACTOR: f64 = 2.0;
 
 pub(super) struct Load {
     pub(super) shards: Vec<Shard>,
-    /// The keys of both rankings.
+    /// The keys of both rankings, and all hot keys.
     pub(super) keys: Vec<Key>,
 }
 
@@ -50,6 +50,16 @@ pub(super) struct Key {
 pub(super) enum Access {
     Read,
     Written,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// This key accounts for half of the shard's excess over a typical shard.
+    OneKey(Vec<u8>),
+    ManyKeys,
+    /// Commands without keys, such as PUBLISH.
+    NoKeys,
+    Unknown,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +132,8 @@ impl Load {
         let mut load = Load { shards, keys };
         let listed = load.by_net_bytes().into_iter().chain(load.by_cpu_time());
         let listed: Vec<(usize, Vec<u8>)> = listed.map(|key| (key.shard, key.name.clone())).collect();
-        load.keys.retain(|key| listed.iter().any(|(shard, name)| key.shard == *shard && key.name == *name));
+        let is_listed = |key: &Key| listed.iter().any(|(shard, name)| key.shard == *shard && key.name == *name);
+        load.keys.retain(|key| key.is_hot || is_listed(key));
         load.keys.sort_by(|one, other| other.cost.net_bytes.total_cmp(&one.cost.net_bytes));
         load
     }
@@ -151,16 +162,40 @@ impl Load {
         })
     }
 
-    /// Do this shard's hot keys account for half of its excess over a typical shard? None if that is unknown.
-    pub(super) fn is_explained_by_keys(&self, index: usize, resource: Resource) -> Option<bool> {
+    /// Why the shard uses too much of a resource.
+    pub(super) fn cause(&self, index: usize, resource: Resource) -> Cause {
         let shard = &self.shards[index];
         if !shard.has_all_sessions {
-            return None;
+            return Cause::Unknown;
         }
         let usage = resource.usage(shard);
-        let excess = usage - self.typical(index, |other| resource.usage(other))?;
-        let hot_keys = self.keys.iter().filter(|key| key.shard == index && key.is_hot);
-        Some(hot_keys.map(|key| key.share_of(resource) * usage).sum::<f64>() >= excess / 2.0)
+        let usage_of_keys = match resource {
+            Resource::Requests => usage,
+            Resource::NetBytes => shard.total.net_bytes,
+            Resource::CpuTime => shard.total.cpu_us,
+        };
+        if usage_of_keys < usage / 2.0 {
+            return Cause::NoKeys;
+        }
+        let excess = usage - self.typical(index, |other| resource.usage(other)).unwrap_or(0.0);
+        let keys = shard.keys.iter().map(|(name, cost)| Key::new(name, *cost, index, shard));
+        match keys.max_by(|one, other| one.share_of(resource).total_cmp(&other.share_of(resource))) {
+            Some(key) if key.share_of(resource) * usage >= excess / 2.0 => Cause::OneKey(key.name),
+            _ => Cause::ManyKeys,
+        }
+    }
+
+    /// The weights with which a rebalance roughly halves the slots of each shard that moving slots may relieve.
+    pub(super) fn relieving_weights(&self) -> Vec<(&Address, f64)> {
+        let needs_relief = |index: &usize| {
+            let cause = self.overused(*index).map(|resource| self.cause(*index, resource));
+            matches!(cause, Some(Cause::ManyKeys | Cause::Unknown))
+        };
+        let (busy, others): (Vec<usize>, Vec<usize>) = (0..self.shards.len()).partition(needs_relief);
+        let slot_count = |index: &usize| self.shards[*index].slot_count as f64;
+        let mean_of_others = others.iter().map(slot_count).sum::<f64>() / others.len().max(1) as f64;
+        let weight = |index: &usize| slot_count(index) / 2.0 / mean_of_others.max(1.0);
+        busy.iter().map(|index| (&self.shards[*index].master, weight(index))).collect()
     }
 
     /// Servers do not report how a key is used, so this infers it from the CPU time of the shard's reads and writes.
@@ -258,18 +293,22 @@ mod tests {
 
     #[test]
     fn a_busy_shard_is_blamed_on_a_key_only_if_that_explains_its_excess() {
-        for (key_requests, is_explained) in [(10, false), (4000, false), (15_000, true)] {
+        for (key_requests, cause) in
+            [(10, Cause::ManyKeys), (4000, Cause::ManyKeys), (15_000, Cause::OneKey(b"key".to_vec()))]
+        {
             let load = beside_two_even_shards(shard(25_000, 5000, key_requests));
             assert_eq!([load.overused(0), load.overused(1)], [Some(Resource::Requests), None]);
-            assert_eq!(load.is_explained_by_keys(0, Resource::Requests), Some(is_explained), "{key_requests}");
+            assert_eq!(load.cause(0, Resource::Requests), cause, "{key_requests}");
         }
     }
 
     #[test]
-    fn large_values_and_slow_scripts_make_a_shard_busy_without_more_requests() {
+    fn messages_and_slow_scripts_make_a_shard_busy_without_more_requests() {
         let mut large = shard(5000, 5000, 1);
         large.activity.net_bytes *= 10.0;
-        assert_eq!(beside_two_even_shards(large).overused(0), Some(Resource::NetBytes));
+        let load = beside_two_even_shards(large);
+        assert_eq!(load.overused(0), Some(Resource::NetBytes));
+        assert_eq!(load.cause(0, Resource::NetBytes), Cause::NoKeys);
         let mut slow = shard(5000, 5000, 3000);
         slow.activity.other_cpu_us = 500_000.0;
         let load = beside_two_even_shards(slow);
@@ -278,11 +317,17 @@ mod tests {
     }
 
     #[test]
+    fn a_busy_shard_with_few_slots_gets_even_fewer() {
+        let load = beside_two_even_shards(Shard { slot_count: 20, ..shard(25_000, 5000, 1) });
+        assert_eq!(load.relieving_weights(), [(&Address::loopback(1), 0.1)]);
+    }
+
+    #[test]
     fn nothing_is_inferred_from_keys_of_another_period() {
         let mut averaged = shard(25_000, 5000, 15_000);
         averaged.has_all_sessions = false;
         let load = beside_two_even_shards(averaged);
-        assert_eq!(load.is_explained_by_keys(0, Resource::Requests), None);
+        assert_eq!(load.cause(0, Resource::Requests), Cause::Unknown);
         assert_eq!(load.access(load.by_net_bytes()[0]), None);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::load::{Access, Key, Load, Resource, Shard, share};
+use super::load::{Access, Cause, Key, Load, Resource, Shard, share};
 use super::measure::{Measurement, Obstacle, Source};
 use crate::admin::Error;
 use crate::admin::address::Address;
@@ -107,14 +107,21 @@ fn shard_remedy(seed: &Address, load: &Load, index: usize) -> Option<String> {
             )
         }
     };
+    let weights = load.relieving_weights();
+    let options: Vec<String> =
+        weights.iter().map(|(master, weight)| format!("--weight {master}={weight:.4}")).collect();
     let spread = format!(
         "If many of its keys share a hash tag or a pinned database, spread them. Otherwise move some of its slots: \
-         `russet cluster rebalance {seed} --weight {master}=0.5`"
+         `russet cluster rebalance {seed} {}`",
+        options.join(" ")
     );
-    let advice = match load.is_explained_by_keys(index, resource) {
-        Some(true) => "Its hot keys cause that, so moving slots would only move the load.".to_owned(),
-        Some(false) => format!("No single key causes that. {spread}"),
-        None => format!("Whether a single key causes that is unknown. {spread}"),
+    let advice = match load.cause(index, resource) {
+        Cause::OneKey(name) => {
+            format!("The key \"{}\" causes that, so moving slots would only move the load.", escape(&name))
+        }
+        Cause::ManyKeys => format!("No single key causes that. {spread}"),
+        Cause::NoKeys => "Commands without keys cause that, such as PUBLISH; see its INFO commandstats.".to_owned(),
+        Cause::Unknown => format!("Whether a single key causes that is unknown. {spread}"),
     };
     Some(format!("The shard {master} {finding}. {advice}"))
 }
