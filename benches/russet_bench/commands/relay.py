@@ -13,6 +13,7 @@ import tempfile
 from argparse import ArgumentParser, Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from .. import BenchError, options, probes
@@ -37,6 +38,8 @@ REQUESTS = 50_000
 SLICES = 10
 # The descriptors that a process needs beside two for each idle connection.
 SPARE_DESCRIPTORS = 200
+# The server's connections from the sentinels and the probes.
+OTHER_CLIENTS_MAX = 20
 HAPROXY_CONFIG = """global
   nbthread 1
   maxconn {connections}
@@ -136,7 +139,8 @@ def measure_memory(forwarder: Server, idle_count: int) -> Sample:
             Metric(f"resident memory {label}", 1): probes.resident_bytes(forwarder) / 1e6,
             Metric(f"anonymous memory {label}", 1): probes.anonymous_bytes(forwarder) / 1e6,
         }
-    wait_until("the connections to close", lambda: int(forwarder.client.info("clients")["connected_clients"]) < 10)
+    clients = partial(forwarder.client.info, "clients")
+    wait_until("the connections to close", lambda: int(clients()["connected_clients"]) <= OTHER_CLIENTS_MAX)
     return sample
 
 
