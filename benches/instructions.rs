@@ -66,6 +66,11 @@ const CASES: &[Case] = &[
         name: "xadd",
         run: |rounds| serve(rounds, PIPELINE, |n| request(&["XADD", "stream", "*", "item", &value(n)])),
     },
+    // One request of each pipeline is the subject, and the others are PINGs.
+    Case {
+        name: "info-all",
+        run: |rounds| serve_by(monitored_node(), rounds, PIPELINE, |n| rarely(n, &["INFO", "all"])),
+    },
     // A large table: freshly filled, and after it was filled and emptied ten times.
     Case { name: "wide-get", run: |rounds| serve_wide(rounds, 0, |n| request(&["GET", &wide(n)])) },
     Case { name: "wide-get-used", run: |rounds| serve_wide(rounds, 10, |n| request(&["GET", &wide(n)])) },
@@ -259,6 +264,10 @@ fn save(n: usize) -> Vec<u8> {
     request(&[if n.is_multiple_of(ROUND) { "SAVE" } else { "PING" }])
 }
 
+fn rarely(n: usize, argv: &[&str]) -> Vec<u8> {
+    request(if n.is_multiple_of(PIPELINE) { argv } else { &["PING"] })
+}
+
 /// Gives each member another score than the round before.
 fn zadd(n: usize) -> Vec<u8> {
     request(&["ZADD", "zset", &(n * 7919 % 9973).to_string(), &key(n)])
@@ -302,6 +311,19 @@ fn full_master() -> Node {
     }
     let limit = node.server.memory_usage().data.to_string();
     turn(&mut node, index, &request(&["CONFIG", "SET", "maxmemory", &limit, "maxmemory-policy", "allkeys-lru"]));
+    node.disconnect(id);
+    node
+}
+
+/// A node whose sample of hot keys is as large as in production. A session samples every request.
+fn monitored_node() -> Node {
+    let (mut node, _) = node::new(&[]);
+    let (id, index) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("a client");
+    turn(&mut node, index, &request(&["HOTKEYS", "START", "METRICS", "1", "NET"]));
+    for n in 0..KEYS {
+        turn(&mut node, index, &request(&["GET", &wide(n)]));
+    }
+    turn(&mut node, index, &request(&["HOTKEYS", "STOP"]));
     node.disconnect(id);
     node
 }
