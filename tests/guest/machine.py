@@ -27,6 +27,11 @@ def unit_property(unit: str, name: str) -> str:
     return run(f"systemctl show --value --property {name} {unit}")
 
 
+def memory_stat(unit: str) -> dict[str, int]:
+    text = Path(f"/sys/fs/cgroup/system.slice/{unit}.service/memory.stat").read_text()
+    return {name: int(value) for name, value in map(str.split, text.splitlines())}
+
+
 def purge_package() -> None:
     run("dpkg --purge russet; rm -rf /etc/russet /var/lib/russet*")
 

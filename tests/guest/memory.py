@@ -5,9 +5,8 @@ import time
 import unittest
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from pathlib import Path
 
-from machine import MB, field, purge_package, run, unit_property, wait_for_field
+from machine import MB, field, memory_stat, purge_package, run, unit_property, wait_for_field
 from russet_bench.client import Client, ReplyError, encode
 from russet_bench.launcher import wait_until
 
@@ -89,11 +88,6 @@ def failed_operations(program: str, limit: str) -> list[str]:
                 result = f"{error!r}; systemd reports {[unit_property(unit, 'Result') for unit in cache.units]}"
             print(f"  {operation.__name__}: {result}")
     return failed
-
-
-def memory_stat(unit: str) -> dict[str, int]:
-    text = Path(f"/sys/fs/cgroup/system.slice/{unit}.service/memory.stat").read_text()
-    return {name: int(value) for name, value in map(str.split, text.splitlines())}
 
 
 class Cache:
