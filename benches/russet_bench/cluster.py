@@ -41,9 +41,9 @@ def form(nodes: list[Server], master_count: int | None = None) -> tuple[list[Ser
     for index, node in enumerate(masters):
         first, end = SLOT_COUNT * index // len(masters), SLOT_COUNT * (index + 1) // len(masters)
         node.client.call("CLUSTER", "ADDSLOTSRANGE", first, end - 1)
-    bus_port = nodes[0].client.text("CLUSTER", "NODES").split()[1].partition("@")[2].partition(",")[0]
+    first_bus_port = bus_port(nodes[0])
     for node in nodes[1:]:
-        node.client.call("CLUSTER", "MEET", HOST, nodes[0].port, bus_port)
+        node.client.call("CLUSTER", "MEET", HOST, nodes[0].port, first_bus_port)
     wait_for_field(nodes, "CLUSTER INFO", "cluster_known_nodes", str(len(nodes)))
     for index, node in enumerate(replicas):
         master_id = masters[index % len(masters)].client.text("CLUSTER", "MYID")
@@ -51,6 +51,11 @@ def form(nodes: list[Server], master_count: int | None = None) -> tuple[list[Ser
     wait_for_field(nodes, "CLUSTER INFO", "cluster_state", "ok")
     wait_for_field(replicas, "INFO replication", "master_link_status", "up")
     return masters, replicas
+
+
+def bus_port(node: Server) -> str:
+    own_line = next(line for line in node.client.text("CLUSTER", "NODES").splitlines() if "myself" in line)
+    return own_line.split()[1].partition("@")[2].partition(",")[0]
 
 
 def wait_for_field(nodes: Sequence[Server], command: str, field: str, value: str) -> float:

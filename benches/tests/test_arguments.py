@@ -23,6 +23,7 @@ DOCUMENTED = [
     "large-commands a=p b=q --elements 9 --pin --preload l",
     "large-node --gigabytes 0.5 --value 10000 --steps save,restart --program p",
     "large-values a=p b=q --megabytes 9 --types string,hash --compressible --preload l",
+    "layout --server a=p --shards 2 --keys 1000 --value 200 --requests 100 --rate 9 --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 --idle 0 --writers 2 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
