@@ -97,9 +97,11 @@ impl<'a> Query<'a> {
     }
 
     fn compare(&self, reference: &Results, candidate: &Results) -> Likeness {
+        if reference.documents.len() != candidate.documents.len() {
+            return Likeness::Different;
+        }
         let has_same_total = reference.total == candidate.total;
-        if reference.documents.len() != candidate.documents.len() || !has_same_total && self.has_exact_total(reference)
-        {
+        if !has_same_total && self.has_exact_total(reference) {
             return Likeness::Different;
         }
         let has_same_remarks = reference.remarks == candidate.remarks;

@@ -187,15 +187,20 @@ impl Load {
 
     /// The weights with which a rebalance roughly halves the slots of each shard that moving slots may relieve.
     pub(super) fn relieving_weights(&self) -> Vec<(&Address, f64)> {
-        let needs_relief = |index: &usize| {
-            let cause = self.overused(*index).map(|resource| self.cause(*index, resource));
-            matches!(cause, Some(Cause::ManyKeys | Cause::Unknown))
-        };
-        let (busy, others): (Vec<usize>, Vec<usize>) = (0..self.shards.len()).partition(needs_relief);
-        let slot_count = |index: &usize| self.shards[*index].slot_count as f64;
-        let mean_of_others = others.iter().map(slot_count).sum::<f64>() / others.len().max(1) as f64;
-        let weight = |index: &usize| slot_count(index) / 2.0 / mean_of_others.max(1.0);
-        busy.iter().map(|index| (&self.shards[*index].master, weight(index))).collect()
+        let mut busy = Vec::new();
+        let mut other_slot_count = 0;
+        for (index, shard) in self.shards.iter().enumerate() {
+            let cause = self.overused(index).map(|resource| self.cause(index, resource));
+            if matches!(cause, Some(Cause::ManyKeys | Cause::Unknown)) {
+                busy.push(shard);
+            } else {
+                other_slot_count += shard.slot_count;
+            }
+        }
+        // The other shards have the weight 1.
+        let other_count = self.shards.len() - busy.len();
+        let slots_per_weight = other_slot_count.max(1) as f64 / other_count.max(1) as f64;
+        busy.iter().map(|shard| (&shard.master, shard.slot_count as f64 / 2.0 / slots_per_weight)).collect()
     }
 
     /// Servers do not report how a key is used, so this infers it from the CPU time of the shard's reads and writes.

@@ -43,7 +43,7 @@ pub(super) struct Measurement {
     pub(super) total: Cost,
 }
 
-/// What clients have asked of a node, per second.
+/// The load that clients put on a node, per second.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Activity {
     pub(super) reads: Commands,
@@ -155,15 +155,12 @@ impl Meter<'_> {
                 continue;
             }
             let cpu_us = rate(&|fields| attribute(fields.text(name), "usec="));
-            let commands = if info.flags.has(Flags::NOSCRIPT) || info.flags.has(Flags::PUBSUB) {
+            if info.flags.has(Flags::NOSCRIPT) || info.flags.has(Flags::PUBSUB) {
                 // A script counts as requests through its calls.
                 activity.other_cpu_us += cpu_us;
                 continue;
-            } else if info.flags.has(Flags::WRITE) {
-                &mut activity.writes
-            } else {
-                &mut activity.reads
-            };
+            }
+            let commands = if info.flags.has(Flags::WRITE) { &mut activity.writes } else { &mut activity.reads };
             commands.calls += rate(&|fields| attribute(fields.text(name), "calls="));
             commands.cpu_us += cpu_us;
         }

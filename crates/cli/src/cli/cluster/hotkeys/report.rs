@@ -145,7 +145,7 @@ fn key_remedy(load: &Load, key: &Key) -> String {
     remedy
 }
 
-/// One note for each reason why nodes have had no session.
+/// The notes on nodes without a session, grouped by reason.
 fn source_notes(seed: &Address, nodes: &[&Measurement]) -> Vec<String> {
     let mut groups: BTreeMap<(&str, &Obstacle), Vec<String>> = BTreeMap::new();
     for node in nodes {
