@@ -11,7 +11,7 @@
 //! }
 //! ```
 //!
-//! [`cli::main`] runs the whole command line instead. The manual's page `docs/library.md` shows how a test starts its
+//! [`cli::main`] runs the whole command line instead. The manual's page `docs/applications/library.md` shows how a test starts its
 //! own server.
 //!
 //! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Hidden or not,

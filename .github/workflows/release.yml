@@ -1,4 +1,4 @@
-# Tests, builds and publishes a tag. docs/releasing.md lists the settings that the repository needs.
+# Tests, builds and publishes a tag. docs/internals/releasing.md lists the settings that the repository needs.
 name: Release
 
 on:

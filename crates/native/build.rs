@@ -1,4 +1,4 @@
-//! Compiles jemalloc and Lua from the sources in two build dependencies. See docs/design/packages.md.
+//! Compiles jemalloc and Lua from the sources in two build dependencies. See docs/internals/packages.md.
 
 mod jemalloc;
 mod lua;

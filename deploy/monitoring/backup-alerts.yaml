@@ -1,6 +1,6 @@
 # Prometheus alerting rules for daily backups. For another schedule, change the 26 hours.
 # The label `cluster` is optional. It distinguishes sites or Kubernetes clusters that report to one Prometheus.
-# The rules miss a CronJob whose name lacks "russet". See "Monitoring backups" in docs/backups.md.
+# The rules miss a CronJob whose name lacks "russet". See "Monitoring backups" in docs/operations/backups.md.
 groups:
   - name: russet-backups
     rules:

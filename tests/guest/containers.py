@@ -1,4 +1,4 @@
-"""Both images and compose.yaml under Docker, used as docs/install.md and docs/drop-in-image.md describe."""
+"""Both images and compose.yaml under Docker, used as docs/start/install.md and docs/start/docker.md describe."""
 
 import json
 import re

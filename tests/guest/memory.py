@@ -1,4 +1,4 @@
-"""A full cache under a cgroup v2 limit, sized as docs/memory.md advises. Redis's results are only reported."""
+"""A full cache under a cgroup v2 limit, sized as docs/operations/memory.md advises. Redis's results are only reported."""
 
 import random
 import time

@@ -1,4 +1,4 @@
-"""The Debian package and its systemd units, used as docs/install.md describes."""
+"""The Debian package and its systemd units, used as docs/start/install.md describes."""
 
 import re
 import unittest
@@ -128,8 +128,8 @@ class Units(unittest.TestCase):
         self.assert_state_is_kept()
 
     def override_unit(self, heading: str) -> None:
-        """Applies the first example under a heading of docs/install.md to the unit `russet`."""
-        section = Path("docs/install.md").read_text().split(f"# {heading}\n")[1]
+        """Applies the first example under a heading of docs/start/install.md to the unit `russet`."""
+        section = Path("docs/start/install.md").read_text().split(f"# {heading}\n")[1]
         examples = re.findall(r"```ini\n(.*?)```", section, re.DOTALL)
         self.addCleanup(run, "systemctl revert russet")
         overrides = Path("/etc/systemd/system/russet.service.d")

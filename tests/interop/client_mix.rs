@@ -1,4 +1,4 @@
-//! Fixed seeds of `scripts/differential`, which docs/design/differential-test.md describes.
+//! Fixed seeds of `scripts/differential`, which docs/internals/differential-test.md describes.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! The sweeps of `scripts/differential`, which docs/design/differential-test.md describes.
+//! The sweeps of `scripts/differential`, which docs/internals/differential-test.md describes.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-"""The chart's CronJob, and the restores that "Backups" in docs/helm.md describes."""
+"""The chart's CronJob, and the restores that "Backups" in docs/operations/kubernetes.md describes."""
 
 import json
 import re

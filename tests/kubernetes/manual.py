@@ -1,4 +1,4 @@
-"""Runs the commands that docs/helm.md prints."""
+"""Runs the commands that docs/operations/kubernetes.md prints."""
 
 import re
 
@@ -7,7 +7,7 @@ from testbed import REPOSITORY, TIMEOUT_SECONDS, run
 
 def run_example(marker: str, replacements: dict[str, str] | None = None) -> str:
     """Runs the only shell block that contains `marker`, after replacing its example names."""
-    page = (REPOSITORY / "docs/helm.md").read_text()
+    page = (REPOSITORY / "docs/operations/kubernetes.md").read_text()
     (script,) = (block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if marker in block)
     for example, actual in (replacements or {}).items():
         assert example in script, script

@@ -170,7 +170,7 @@ def roll_back_scaling(version: Version) -> None:
 
 
 def shrink_without_hooks(version: Version) -> None:
-    """Follows "Shrinking without Helm's hooks" in docs/helm.md."""
+    """Follows "Shrinking without Helm's hooks" in docs/operations/kubernetes.md."""
     require_cluster(version)
     setting = "--set=replicasPerShard=0"
     with operation("remove the replicas with helm template and kubectl"):
@@ -185,7 +185,7 @@ def shrink_without_hooks(version: Version) -> None:
 
 
 def repair_pod(version: Version) -> None:
-    """Follows "Rolling restarts" in docs/helm.md."""
+    """Follows "Rolling restarts" in docs/operations/kubernetes.md."""
     require_cluster(version)
     with operation("repair a replica's pod, and then restart the others") as shards:
         broken = min(replica.pod for _, replica in shards)

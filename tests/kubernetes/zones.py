@@ -1,4 +1,4 @@
-"""The procedures of "Zones" in docs/helm.md. Each node is a zone, and the volumes are bound to their zones."""
+"""The procedures of "Zones" in docs/operations/kubernetes.md. Each node is a zone, and the volumes are bound to their zones."""
 
 import time
 from collections import Counter

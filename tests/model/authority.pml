@@ -1,5 +1,5 @@
 /*
- * A master's authority (docs/design/authority-model.md), for the Spin model checker. scripts/check-model runs it.
+ * A master's authority (docs/internals/authority-model.md), for the Spin model checker. scripts/check-model runs it.
  *
  * One shard has the rivals M, its first master, and R, its replica. The masters of two other shards are the voters.
  * The property: a node that lacks a write that its rival has accepted neither displaces that rival nor accepts a write.

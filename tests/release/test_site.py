@@ -10,7 +10,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 def installation_page(ref_type: str, ref_name: str) -> str:
-    return page("docs/install.md", ref_type, ref_name)
+    return page("docs/start/install.md", ref_type, ref_name)
 
 
 def page(path: str, ref_type: str, ref_name: str) -> str:
@@ -34,7 +34,7 @@ class Site(unittest.TestCase):
         self.assertIn(f"({downloads}/russet-1.2.3rc1-py3-none-manylinux_2_34_x86_64.whl)", first_section)
 
     def test_the_charts_page_of_a_tag_names_the_published_chart(self) -> None:
-        self.assertIn("oci://ghcr.io/owner/cache/charts/russet --version 1.2.3", page("docs/helm.md", "tag", "v1.2.3"))
+        self.assertIn("oci://ghcr.io/owner/cache/charts/russet --version 1.2.3", page("docs/operations/kubernetes.md", "tag", "v1.2.3"))
 
     def test_the_site_of_a_branch_links_to_no_download(self) -> None:
         self.assertNotIn("/releases/", installation_page("branch", "main"))

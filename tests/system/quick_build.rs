@@ -37,7 +37,7 @@ fn start_rebuilds_once_after_a_source_file_changes() {
 #[test]
 fn other_files_other_actions_and_an_explicit_program_cause_no_build() {
     let checkout = Checkout::built("other");
-    checkout.edit("docs/cluster.md");
+    checkout.edit("docs/operations/cluster.md");
     assert_eq!(checkout.run("scripts/cluster start"), ["run"]);
     checkout.edit("src/main.rs");
     for action in ["status", "stop", "destroy"] {

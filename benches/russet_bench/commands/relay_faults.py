@@ -177,7 +177,7 @@ def replace_sentinels(group: Group) -> None:
     stop_sentinels(group)
     group.start_sentinels(epoch=0)
     with connect(SERVER_PORT, group.zones[0].host) as master:
-        # The voters of the in-sync set are gone, for which docs/durability.md prescribes a takeover.
+        # The voters of the in-sync set are gone, for which docs/operations/durability.md prescribes a takeover.
         if master.info("replication").get("sync_replication_state", "off") != "off":
             master.call("FAILOVER", "TAKEOVER")
     time.sleep(5)

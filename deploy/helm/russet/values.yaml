@@ -13,7 +13,7 @@ image:
   pullSecrets: []
 
 # A cluster has `shards` masters, a Sentinel group one. Lowering either value with `helm template | kubectl apply`,
-# Kustomize or a selective sync of Argo CD loses keys: follow "Shrinking without Helm's hooks" in docs/helm.md.
+# Kustomize or a selective sync of Argo CD loses keys: follow "Shrinking without Helm's hooks" in docs/operations/kubernetes.md.
 shards: 3
 replicasPerShard: 1
 
@@ -38,7 +38,7 @@ failbackWindowSeconds: 300
 
 zones:
   # Spread servers and sentinels over the machines' topology.kubernetes.io/zone, and make each server report its zone.
-  # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Zones" in docs/helm.md.
+  # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Zones" in docs/operations/kubernetes.md.
   enabled: false
   # The zones that servers and sentinels may use, such as [eu-west-1a, eu-west-1b, eu-west-1c]. Without this list, one
   # machine in a further zone can leave every restarted pod pending. A change causes a rolling restart.
@@ -87,7 +87,7 @@ relay:
 auth:
   # Empty values are generated on installation and kept on upgrades. Tools that only render the chart, such as
   # `helm template` and Argo CD, cannot keep them: set both, or use existingSecret. To change the password, follow
-  # docs/helm.md: a new value alone locks out the pods that restart.
+  # docs/operations/kubernetes.md: a new value alone locks out the pods that restart.
   password: ""
   busSecret: ""
   # A Secret whose key password.conf sets requirepass, masterauth and cluster-bus-secret.

@@ -14,7 +14,7 @@ from .downloads import Release
 
 HOME = Path("README.md")
 INDEX = Path("docs/README.md")
-TUTORIAL = Path("docs/tutorial.md")
+TUTORIAL = Path("docs/start/tutorial.md")
 ARCHITECTURE = Path("ARCHITECTURE.md")
 DESIGN = Path("docs/design")
 # The path in a relative link, without its fragment.

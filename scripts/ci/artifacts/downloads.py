@@ -53,7 +53,7 @@ class Release:
 
     def summary(self) -> str:
         return (
-            f"[Download Russet {self.version}](docs/install.md) as a package or an image."
+            f"[Download Russet {self.version}](docs/start/install.md) as a package or an image."
             f" The following commands build it from [its source]({self.url}) instead.\n"
         )
 

@@ -39,7 +39,7 @@ def main() -> int:
         print(*problems, sep="\n")
         print(f"\nRevert breaking changes. Hide new items, or list them in {ADDITIONS} with RUSSET_REWRITE=1.")
         print(f"An addition that was never released can be withdrawn by deleting its line from {ADDITIONS}.")
-        print('See "The public API" in docs/development.md.')
+        print('See "The public API" in docs/internals/development.md.')
         return 1
 
     print(f"{len(listing.by_path(released))} released items are intact; {len(listing.by_path(accepted))} additions")

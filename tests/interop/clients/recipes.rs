@@ -1,4 +1,4 @@
-//! The read-through recipes of docs/caching.md, each with twenty callers on one connection.
+//! The read-through recipes of docs/applications/caching.md, each with twenty callers on one connection.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use crate::{scripts, suite};
 
 /// The page's code block in this language.
 fn recipe(language: &str) -> &'static str {
-    let mut blocks = include_str!("../../../docs/caching.md").split("```").skip(1).step_by(2);
+    let mut blocks = include_str!("../../../docs/applications/caching.md").split("```").skip(1).step_by(2);
     blocks.find_map(|block| block.strip_prefix(language)).expect("the page has the recipe")
 }
 

@@ -14,7 +14,7 @@ const AS_ADMIN: &str = "--user admin -a admin";
 const PASSWORDS: Setup<'_> =
     Setup { servers: "requirepass old; masterauth old", sentinels: "sentinel auth-pass cache old", ..PLAIN };
 
-/// The least permissions that a failover needs, and those that docs/check.md lists for the check.
+/// The least permissions that a failover needs, and those that docs/reference/findings.md lists for the check.
 const LEAST_PRIVILEGE: Setup<'_> = Setup {
     servers: "requirepass secret; masterauth secret; rename-command FLUSHALL \"\"; \
               user watcher on >watch &__sentinel__:hello +ping +info +subscribe +publish +multi +exec +slaveof \

@@ -6,7 +6,7 @@ use super::ROOT;
 use super::examples::run_text;
 use crate::s3::S3Server;
 
-const PAGE: &str = "docs/restore-drill.md";
+const PAGE: &str = "docs/operations/restore-drill.md";
 const SETUP: &str = r#"```sh
 PATH=$PATH:$S3_TOOLS
 ln -s "$BUCKET_SCRIPT" bin/russet-bucket

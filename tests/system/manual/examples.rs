@@ -51,40 +51,40 @@ fn the_readme_runs() {
 
 #[test]
 fn the_cluster_page_runs() {
-    run("docs/cluster.md");
+    run("docs/operations/cluster.md");
 }
 
 #[test]
 fn the_backups_page_runs() {
-    run("docs/backups.md");
+    run("docs/operations/backups.md");
 }
 
 #[test]
 fn the_caching_page_runs() {
-    run("docs/caching.md");
+    run("docs/applications/caching.md");
 }
 
 #[test]
 fn the_tutorial_runs() {
-    run("docs/tutorial.md");
+    run("docs/start/tutorial.md");
 }
 
 #[test]
 fn the_recipes_page_runs() {
-    run("docs/recipes.md");
+    run("docs/applications/recipes.md");
 }
 
 #[test]
 fn the_migration_trial_runs() {
     if environment::reference_server("RUSSET_TEST_REDIS_7").is_some() {
-        run("docs/migration-trial.md");
+        run("docs/start/migration-trial.md");
     }
 }
 
 #[test]
 fn the_replay_page_runs() {
     if environment::reference_server("RUSSET_TEST_REDIS_7").is_some() {
-        run("docs/replay.md");
+        run("docs/start/replay.md");
     }
 }
 

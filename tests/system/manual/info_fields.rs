@@ -1,4 +1,4 @@
-//! The table from which docs/info.md is generated. It must describe exactly the fields that INFO reports.
+//! The table from which docs/reference/info.md is generated. It must describe exactly the fields that INFO reports.
 
 use std::collections::BTreeSet;
 use std::fs;

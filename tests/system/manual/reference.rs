@@ -44,7 +44,7 @@ fn the_command_reference_is_current() {
             text += &format!("| `{}` | {}{note} |\n", cell(usage.trim_end()), cell(info.summary));
         }
     }
-    check("docs/commands.md", &text);
+    check("docs/reference/commands.md", &text);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn the_directive_reference_is_current() {
             text += &directive_row(directive);
         }
     }
-    check("docs/directives.md", &text);
+    check("docs/reference/directives.md", &text);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn the_list_of_ignored_directives_is_current() {
             text += &format!("| `{}` | {} |\n", directive.names.join("`, `"), directive.doc);
         }
     }
-    check("docs/ignored-directives.md", &text);
+    check("docs/reference/ignored-directives.md", &text);
 }
 
 #[test]
@@ -94,13 +94,13 @@ fn the_info_reference_is_current() {
             text += &format!("| `{}` | {}{note} |\n", row.names.join("`, `"), cell(row.meaning));
         }
     }
-    check("docs/info.md", &text);
+    check("docs/reference/info.md", &text);
 }
 
 #[test]
 fn the_library_page_shows_the_tested_example() {
     let page = fs::read_to_string(format!("{ROOT}/docs/library.md")).expect("the page");
-    assert!(page.contains(include_str!("library.rs")), "copy tests/system/manual/library.rs into docs/library.md");
+    assert!(page.contains(include_str!("library.rs")), "copy tests/system/manual/library.rs into docs/applications/library.md");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn join(arguments: &[Argument], separator: &str) -> String {
     arguments.iter().map(syntax).collect::<Vec<_>>().join(separator)
 }
 
-/// An argument in the notation that docs/commands.md explains.
+/// An argument in the notation that docs/reference/commands.md explains.
 fn syntax(argument: &Argument) -> String {
     let needs_no_delimiters = argument.is_optional && !argument.is_multiple && argument.token.is_none();
     let value = match argument.kind {

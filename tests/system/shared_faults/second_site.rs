@@ -1,4 +1,4 @@
-//! The procedure of docs/second-site.md. Nodes 0 to 2 are the first site, and nodes 3 to 5 the second.
+//! The procedure of docs/operations/second-site.md. Nodes 0 to 2 are the first site, and nodes 3 to 5 the second.
 
 use super::{KEYS, beside_redis, serves, start};
 

@@ -1,4 +1,4 @@
-//! The lease table: leases, stale copies and absent markers of `CACHE.*` commands. See docs/design/leases.md.
+//! The lease table: leases, stale copies and absent markers of `CACHE.*` commands. See docs/internals/leases.md.
 //!
 //! The table is neither saved nor replicated, and no ordinary lookup reads it, so a record never becomes a hit. Dropping
 //! a record is always safe: the key is then a plain miss. `Keyspace::before_change` drops the record of every key that

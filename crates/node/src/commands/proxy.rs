@@ -1,4 +1,4 @@
-//! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/design/proxy.md has the protocol.
+//! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/internals/proxy.md has the protocol.
 
 use russet_server::internal::audit;
 use russet_server::internal::proxy;

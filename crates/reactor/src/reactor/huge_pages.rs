@@ -1,6 +1,6 @@
 //! Decides when the heap may use transparent huge pages. They avoid most page faults and TLB misses of a large heap,
 //! and since Russet does not fork, they are never copied on write. Disabling them does not split existing huge pages.
-//! See docs/design/memory.md.
+//! See docs/internals/memory.md.
 
 use russet_core::internal::{Advice, advise_data_arena};
 

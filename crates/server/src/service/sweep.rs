@@ -1,5 +1,5 @@
 //! One server's part of CACHE.PURGE: deletes the keys and lease records that have a prefix, in steps. Between steps it
-//! keeps only a cursor. See docs/design/leases.md.
+//! keeps only a cursor. See docs/internals/leases.md.
 
 use std::collections::BTreeMap;
 

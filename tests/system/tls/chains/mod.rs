@@ -53,7 +53,7 @@ fn redis_agrees_with_openssl_but_needs_the_root() {
     }
 }
 
-/// Whether Russet admits the chain, if docs/design/tls.md lists it as a difference from OpenSSL.
+/// Whether Russet admits the chain, if docs/internals/tls.md lists it as a difference from OpenSSL.
 fn russet_difference(chain: &Chain, link: Link) -> Option<bool> {
     let name = chain.name.as_str();
     let is_legacy_form = name.starts_with("version 1") || name.starts_with("CA:TRUE");

@@ -122,7 +122,7 @@ impl Checker<'_> {
         let reason = node.info.text("sync_replication_reason");
         let (severity, remedy) = match node.sync_state() {
             Some("down") => {
-                (impact, "Restart the nodes of the in-sync set, or follow docs/durability.md to force a takeover.")
+                (impact, "Restart the nodes of the in-sync set, or follow docs/operations/durability.md to force a takeover.")
             }
             _ if self.survey.is_outside_in_sync_set(node) => {
                 let remedy = "A current Russet rejoins once it has caught up with its master. If this persists, check its \

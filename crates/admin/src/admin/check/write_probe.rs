@@ -149,6 +149,6 @@ fn classify(error: &Error) -> (Severity, &'static str, &'static str) {
         "MISCONF" => (Critical, "persistence", "Read its log; check the free space and permissions of its directory."),
         "NOREPLICAS" => (Critical, "min-replicas", "Add a replica, or lower the number of required replicas."),
         "CLUSTERDOWN" => (Critical, "cluster-down", "If this persists, read its log."),
-        _ => (Critical, "write-failed", "Read its log. docs/troubleshooting.md explains the error replies."),
+        _ => (Critical, "write-failed", "Read its log. docs/operations/troubleshooting.md explains the error replies."),
     }
 }

@@ -67,7 +67,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     if survey.is_outside_in_sync_set(replica) {
         bail!(
-            "{} is outside the in-sync set, and may lack acknowledged writes; see docs/durability.md",
+            "{} is outside the in-sync set, and may lack acknowledged writes; see docs/operations/durability.md",
             replica.address
         );
     }

@@ -34,7 +34,7 @@ const PER_NODE: [&str; 12] = [
     "cluster-announce-bus-port",
 ];
 
-/// The directives of a new cluster. The node timeout is the recommended one (docs/cluster.md).
+/// The directives of a new cluster. The node timeout is the recommended one (docs/operations/cluster.md).
 const NEW_CLUSTER: &[u8] = b"appendonly yes\ncluster-node-timeout 2000\ncluster-replica-validity-factor 75\n";
 
 /// The configuration of the last start, or the defaults, with the credentials that the servers have rewritten since.

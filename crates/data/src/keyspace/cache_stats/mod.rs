@@ -1,5 +1,5 @@
 //! The statistics of CACHE.STATS: traffic and memory by key prefix, the causes of misses, and the input of the sizing
-//! advice. `docs/design/cache-stats.md` explains the samples.
+//! advice. `docs/internals/cache-stats.md` explains the samples.
 //!
 //! The statistics only observe: they have their own random generator, and all their allocations are working memory.
 //! Deliberately absent: permissions and the reply format. `Db` calls the `note_*` functions.

@@ -4,7 +4,7 @@
 //!
 //! `Doubt` lists the causes. `may_serve` and `may_raise_epoch` apply the rule, and every automatic rise of an epoch asks
 //! the latter. Epochs from votes and from an operator's commands are exempt, and so is the recorded epoch that a
-//! `restored_master` adopts. docs/design/failover.md has the diagram.
+//! `restored_master` adopts. docs/internals/failover.md has the diagram.
 //!
 //! Deliberately absent: elections (`election`, `vote`), the voter's side of an arbitration (`arbiter`), and the in-sync
 //! set, which decides who has the data. Called by the rest of `cluster`.

@@ -1,5 +1,5 @@
 //! The protocol of synchronous replication: the record of a shard's in-sync set, the voters' registers that store it, the
-//! master that proposes it, and the acknowledgements and leases of its members. See docs/design/sync-replication.md.
+//! master that proposes it, and the acknowledgements and leases of its members. See docs/internals/sync-replication.md.
 //!
 //! Deliberately absent: transports, files, clients and elections. The cluster and Sentinel only choose which node tries to
 //! take the record; safety does not depend on their choice. Called by `service::sync_replication`.

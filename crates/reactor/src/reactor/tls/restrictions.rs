@@ -1,6 +1,6 @@
 //! Applies the restrictions of every certificate in a path, whether the peer sent it or the configuration trusts it.
 //!
-//! The verdicts are those of `openssl verify -purpose`. docs/design/tls.md lists the differences.
+//! The verdicts are those of `openssl verify -purpose`. docs/internals/tls.md lists the differences.
 
 use der::oid::ObjectIdentifier;
 use der::oid::db::rfc3280::EMAIL_ADDRESS;

@@ -1,4 +1,4 @@
-//! The record that becomes a line of the audit log. docs/audit-log.md describes its fields.
+//! The record that becomes a line of the audit log. docs/operations/audit-log.md describes its fields.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,6 +1,6 @@
 //! The proxy port: forwards the requests of standalone clients to the masters of a cluster, and merges their replies.
 //! Each request is split into *parts*, which the client's *session* sends over *links* to the masters.
-//! docs/design/proxy.md describes the protocol and explains why requests stay in order.
+//! docs/internals/proxy.md describes the protocol and explains why requests stay in order.
 //!
 //! This is a sans-I/O state machine. Admission and the master's side of a link are in `dispatch::proxy`, and waking
 //! clients is in `service::proxy`. Called by those two modules and by `node`.

@@ -1,4 +1,4 @@
-//! Search commands as tasks that run in steps, on this node and on the other shards (docs/design/search.md).
+//! Search commands as tasks that run in steps, on this node and on the other shards (docs/internals/search.md).
 //! Deliberately absent: the indexes and the query language (`search`), keeping indexes current (`keyspace::indexes`),
 //! and scheduling and links (`task`). Called by `commands::search`, and by `cache_purge`, whose requests are part of
 //! the same protocol.

@@ -1,5 +1,5 @@
 //! Synchronous replication on a server: a master holds replies until its in-sync replicas have the writes, and every node stores
-//! the shards' records as a voter. See docs/design/sync-replication.md.
+//! the shards' records as a voter. See docs/internals/sync-replication.md.
 //!
 //! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests
 //! (`dispatch::sync_replication_gate`). Called by `node`, `commands`, and the services above it.

@@ -100,7 +100,7 @@ impl Checker<'_> {
     fn failed_sentinels(&mut self, sentinels: &Sentinels) {
         for (address, error) in &sentinels.failed {
             if error.kind == ErrorKind::Denied {
-                let remedy = "Set RUSSET_SENTINEL_PASSWORD, and pass --sentinel-user if needed. docs/check.md lists \
+                let remedy = "Set RUSSET_SENTINEL_PASSWORD, and pass --sentinel-user if needed. docs/reference/findings.md lists \
                               the permissions.";
                 self.add(Warning, "not-checked", format!("sentinel not checked: {error}"), remedy);
             } else if error.reply().starts_with("ERR No such master") {

@@ -1,4 +1,4 @@
-//! `russet migrate --copy`: copies keys as an ordinary client, between any two topologies. docs/design/copy.md explains
+//! `russet migrate --copy`: copies keys as an ordinary client, between any two topologies. docs/internals/copy.md explains
 //! why the result is correct. Deliberately absent: users, directives, search indexes, and moving the clients. Called by
 //! `migrate`.
 

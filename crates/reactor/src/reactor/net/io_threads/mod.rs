@@ -1,6 +1,6 @@
 //! I/O threads: they own the sockets of ordinary clients, and do the reads, TLS, parsing and writes. This file starts them
 //! and carries batches to and from them. Deliberately absent: any access to the node from those threads. Called by the main
-//! loop; docs/design/io-threads.md describes the protocol.
+//! loop; docs/internals/io-threads.md describes the protocol.
 
 mod activity;
 mod messages;
