@@ -25,7 +25,7 @@ jobs:
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install the tools for profile-guided optimization and packaging
@@ -37,7 +37,7 @@ jobs:
         env:
           TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
       - run: apt-get install -y ./target/dist/russet_*.deb && russet --version
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ runner.arch }}
           path: target/dist/
@@ -62,12 +62,12 @@ jobs:
       - run: docker save --output russet-image.tar russet:latest
       - run: docker run --rm russet:drop-in sh -c 'valkey-server --version && valkey-cli --version'
       - run: docker save --output russet-drop-in-image.tar russet:drop-in
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ runner.arch }}
           path: russet-image.tar
           if-no-files-found: error
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: drop-in-image-${{ runner.arch }}
           path: russet-drop-in-image.tar

@@ -52,7 +52,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - run: scripts/ci/publish collect
@@ -87,5 +87,5 @@ jobs:
       url: ${{ steps.deploy.outputs.page_url }}
     steps:
       # test.yml has built and uploaded the site.
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5
         id: deploy
