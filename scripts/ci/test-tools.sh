@@ -2,6 +2,9 @@
 # npm, and exports their locations. Idempotent.
 # shellcheck shell=bash
 
+# shellcheck source=scripts/ci/as-root.sh
+. scripts/ci/as-root.sh
+
 need_packages=()
 # The package redis-server would start a service on port 6379; the program is in this one too, under another name.
 command -v redis-check-rdb >/dev/null || need_packages+=(redis-tools)
@@ -17,17 +20,16 @@ command -v ip >/dev/null || need_packages+=(iproute2)
 command -v busybox >/dev/null || need_packages+=(busybox)
 export RUSSET_TEST_CHROMIUM=${RUSSET_TEST_CHROMIUM:-$(command -v chromium || echo /usr/bin/chromium)}
 [ -x "$RUSSET_TEST_CHROMIUM" ] || need_packages+=(chromium)
-as_root=""; [ "$(id -u)" = 0 ] || as_root=sudo
 if [ ${#need_packages[@]} -gt 0 ]; then
   say "installing ${need_packages[*]}"
-  $as_root apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive $as_root apt-get install -y -qq --no-install-recommends "${need_packages[@]}"
+  as_root apt-get update -qq
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${need_packages[@]}"
 fi
 
 # The full-cluster benchmark uses the package index as its data. Container images often delete it.
 if command -v apt-get >/dev/null && [ "$(apt-cache dumpavail | grep -c '^Package:')" -lt 10000 ]; then
   say "Debian's package index"
-  $as_root apt-get update -qq || echo "Cannot download the package index." >&2
+  as_root apt-get update -qq || echo "Cannot download the package index." >&2
 fi
 
 say "clients for the tests (Python and Node.js)"
@@ -84,7 +86,7 @@ prometheus=$PWD/target/test-prometheus
 if ! PATH=$prometheus/usr/bin:$PATH command -v promtool >/dev/null; then
   # Installing the package would start a service, so it is only unpacked.
   mkdir -p "$prometheus"
-  (cd "$prometheus" && $as_root apt-get update -qq && apt-get download -qq prometheus && dpkg -x prometheus_*.deb .) ||
+  (cd "$prometheus" && as_root apt-get update -qq && apt-get download -qq prometheus && dpkg -x prometheus_*.deb .) ||
     echo "Cannot install Prometheus." >&2
 fi
 RUSSET_TEST_PROMETHEUS=$(PATH=$prometheus/usr/bin:$PATH command -v prometheus || true)
