@@ -34,14 +34,16 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: scripts/test
       # The extended tier runs these tests with debug assertions, but only on x86-64.
-      - run: cargo test --no-fail-fast --workspace --exclude russet-node --lib --test it --test sim --test system_basic
-        env:
-          RUSSET_TEST_TIER: basic
+      - run: scripts/test --checked
 
   extended:
+    strategy:
+      fail-fast: false
+      matrix:
+        tier: [extended, long]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # This tier installs Debian packages, and creates network namespaces as root.
+    # These tiers install Debian packages, and create network namespaces as root.
     container:
       image: rust:1.95-bookworm
       options: --init --privileged
@@ -56,7 +58,7 @@ jobs:
         run: |
           micromamba create -q -y -p /opt/python3.12 -c conda-forge python=3.12
           ln -s /opt/python3.12/bin/python3.12 /usr/local/bin/python3.12
-      - run: scripts/test --extended --long
+      - run: scripts/test --${{ matrix.tier }}
 
   site:
     runs-on: ubuntu-24.04
