@@ -1,6 +1,6 @@
 //! Shows what a server has written when its test fails.
 
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -31,14 +31,32 @@ pub fn show_on_failure(title: &str, file: &File) {
     }
 }
 
-/// Removes a server's directory. If the current test is failing, prints the end of the file `log` in it first.
-pub fn remove_server_dir(dir: &Path) {
-    let path = dir.join("log");
-    // Opening a FIFO would block.
-    if path.is_file()
-        && let Ok(log) = File::open(&path)
-    {
-        show_on_failure(&path.display().to_string(), &log);
+/// Prints the end of every file named `log` below a directory, if the current test is failing.
+pub fn show_logs_on_failure(dir: &Path) {
+    if !thread::panicking() {
+        return;
     }
+    let Ok(entries) = fs::read_dir(dir) else { return };
+    let mut entries: Vec<DirEntry> = entries.flatten().collect();
+    entries.sort_by_key(DirEntry::file_name);
+    for entry in entries {
+        let path = entry.path();
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            show_logs_on_failure(&path);
+            continue;
+        }
+        // Opening a FIFO would block.
+        if entry.file_name() == "log"
+            && path.is_file()
+            && let Ok(log) = File::open(&path)
+        {
+            show_on_failure(&path.display().to_string(), &log);
+        }
+    }
+}
+
+/// Removes a server's directory. If the current test is failing, prints the end of its logs first.
+pub fn remove_server_dir(dir: &Path) {
+    show_logs_on_failure(dir);
     let _ = fs::remove_dir_all(dir);
 }

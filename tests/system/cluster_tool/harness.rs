@@ -12,7 +12,7 @@ use redis::cluster::{ClusterClient, ClusterConnection};
 use redis::{Cmd, Commands, FromRedisValue};
 use serde_json::Value;
 
-use crate::server::{ServerProcess, free_ports};
+use crate::server::{ServerProcess, evidence, free_ports};
 use crate::wait::wait_for;
 
 pub const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
@@ -151,7 +151,8 @@ impl Drop for Lab {
             let _ = self.tool(&format!("{tool} local stop --port @0")).output();
         }
         if thread::panicking() {
-            eprintln!("the logs are in {}", self.dir.display());
+            evidence::show_logs_on_failure(&self.dir);
+            eprintln!("the complete logs are in {}", self.dir.display());
         } else {
             let _ = fs::remove_dir_all(&self.dir);
         }
