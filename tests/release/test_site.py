@@ -1,5 +1,6 @@
 """Tests the sources that scripts/build-site passes to mdBook."""
 
+import re
 import subprocess
 import sys
 import tempfile
@@ -34,7 +35,15 @@ class Site(unittest.TestCase):
         self.assertIn(f"({downloads}/russet-1.2.3rc1-py3-none-manylinux_2_34_x86_64.whl)", first_section)
 
     def test_the_charts_page_of_a_tag_names_the_published_chart(self) -> None:
-        self.assertIn("oci://ghcr.io/owner/cache/charts/russet --version 1.2.3", page("docs/operations/kubernetes.md", "tag", "v1.2.3"))
+        text = page("docs/operations/kubernetes.md", "tag", "v1.2.3")
+        self.assertIn("oci://ghcr.io/owner/cache/charts/russet --version 1.2.3", text)
+
+    def test_the_sidebar_has_every_users_page_and_one_entry_for_the_internals(self) -> None:
+        entries = re.findall(r"^- .*\((docs/.+)\)$", page("SUMMARY.md", "branch", "main"), re.MULTILINE)
+        expected = {"docs/internals/index.md"}
+        for directory in "start", "applications", "operations", "reference":
+            expected.update(str(path.relative_to(REPOSITORY)) for path in REPOSITORY.glob(f"docs/{directory}/*.md"))
+        self.assertEqual(set(entries), expected)
 
     def test_the_site_of_a_branch_links_to_no_download(self) -> None:
         self.assertNotIn("/releases/", installation_page("branch", "main"))

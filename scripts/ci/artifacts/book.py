@@ -14,9 +14,7 @@ from .downloads import Release
 
 HOME = Path("README.md")
 INDEX = Path("docs/README.md")
-TUTORIAL = Path("docs/start/tutorial.md")
-ARCHITECTURE = Path("ARCHITECTURE.md")
-DESIGN = Path("docs/design")
+INTERNALS = Path("docs/internals/README.md")
 # The path in a relative link, without its fragment.
 LINK = re.compile(r"(?<=\]\()[^\s:#)]+(?=[#)])")
 IMAGE_SUFFIXES = {".png", ".svg"}
@@ -47,23 +45,20 @@ def main(destination: Path) -> None:
 
 
 def summary(pages: set[Path]) -> str:
-    design = [ARCHITECTURE, *sorted((page for page in pages if page.parent == DESIGN), key=title)]
-    unlisted = pages - {HOME, INDEX, TUTORIAL, *design}
-    sections: dict[str, list[Path]] = {}
+    """Lists the pages of each section of the index. All other pages are folded under one entry, the internals."""
+    unlisted = pages - {HOME, INDEX, INTERNALS}
+    lines = ["# Summary", entry(HOME), entry(INDEX)]
     for section in read(REPOSITORY / INDEX).split("\n## ")[1:]:
         heading, table = section.split("\n", 1)
-        sections[heading] = [page for page in targets(INDEX, table) if page in unlisted]
-        unlisted.difference_update(sections[heading])
-    reference = sections.pop("Reference")
-    project = sections.pop("Project") + sorted(unlisted)
-
-    lines = ["# Summary", entry(HOME), entry(INDEX), "# Tutorial", f"- {entry(TUTORIAL)}", "# Guides"]
-    for heading, guides in sections.items():
-        lines.append(f"- [{heading}]()")
-        lines += [f"  - {entry(page)}" for page in guides]
-    for heading, part in ("Reference", reference), ("Design", design), ("Project", project):
+        listed = [page for page in targets(INDEX, table) if page in unlisted]
+        unlisted.difference_update(listed)
         lines.append(f"# {heading}")
-        lines += [f"- {entry(page)}" for page in part]
+        lines += [f"- {entry(page)}" for page in listed]
+
+    indexed = [page for page in targets(INTERNALS, read(REPOSITORY / INTERNALS)) if page in unlisted]
+    unlisted.difference_update(indexed)
+    lines.append(f"- {entry(INTERNALS)}")
+    lines += [f"  - {entry(page)}" for page in [*indexed, *sorted(unlisted)]]
     return "\n".join(lines) + "\n"
 
 

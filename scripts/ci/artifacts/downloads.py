@@ -46,7 +46,7 @@ class Release:
 
     def chart_note(self) -> str:
         return (
-            "The examples use the chart of a checkout, with [an image of your own](install.md#containers)."
+            "The examples use the chart of a checkout, with [an image of your own](../start/docker.md)."
             f" To use the published chart, replace `deploy/helm/russet` with `{self.chart}`, and omit"
             " `image.repository`.\n"
         )
@@ -65,7 +65,7 @@ class Release:
             "Debian, Ubuntu": f"russet_{version}_amd64.deb",
             "RPM": f"russet-{version}-1.x86_64.rpm",
             "tarball": f"russet-{version}-x86_64-linux.tar.gz",
-            "Python, [for tests](test-server.md)": wheel,
+            "Python, [for tests](../applications/testing.md)": wheel,
             "checksums": "SHA256SUMS",
         }
         lines = [
@@ -76,8 +76,8 @@ class Release:
             f"helm install russet {self.chart}",
             "```",
             "",
-            "The [chart](helm.md) generates a password.",
-            f"The [drop-in image](drop-in-image.md) is `{image}:{version}-drop-in`.",
+            "The [chart](../operations/kubernetes.md) generates a password.",
+            f"The [drop-in image](docker.md) is `{image}:{version}-drop-in`.",
             "",
             "| download for x86-64 | file |",
             "|---|---|",
