@@ -1,4 +1,4 @@
-"""Both images and compose.yaml under Docker, used as docs/start/install.md and docs/start/docker.md describe."""
+"""Both images and compose.yaml under Docker, used as docs/start/docker.md describes."""
 
 import json
 import re
@@ -105,12 +105,7 @@ class Containers(ServerTestCase):
         self.assertEqual(call(PORT, "GET", "key"), b"value")
 
     def test_the_compose_cluster_fails_over_and_restarts(self) -> None:
-        # Seven more builds and their health checks would saturate the emulated CPU.
-        services = ["cluster", *(f"node-{port}" for port in CLUSTER_PORTS)]
-        overrides = {
-            name: {"image": "russet", "pull_policy": "never", "healthcheck": {"disable": True}} for name in services
-        }
-        Path("compose.override.yaml").write_text(json.dumps({"services": overrides}))
+        Path("compose.override.yaml").write_text(emulation_overrides())
         self.addCleanup(run, f"{COMPOSE} down --volumes")
         self.start_cluster()
         # The key `b` is in the first master's slots.
@@ -125,6 +120,32 @@ class Containers(ServerTestCase):
         run(f"{COMPOSE} down")
         self.start_cluster()
         self.assertEqual(run("redis-cli -c -p 7000 GET b"), "value")
+
+    def test_the_manuals_server_needs_its_password_and_follows_its_limit(self) -> None:
+        self.addCleanup(run, "docker rm --force russet; docker volume rm russet-data")
+        *start, ping = example("sh", "--name russet").splitlines()
+        password = run("\n".join([*start, "echo $RUSSET_PASSWORD"])).split()[-1]
+        script = f"export RUSSET_PASSWORD={password}\n{ping}"
+        wait_for("the server's start", lambda: run(f"set +e\n{script}\ntrue") == "PONG")
+        self.assertRaisesRegex(ReplyError, "NOAUTH", call, PORT, "PING")
+        self.assert_has_manuals_limit(PORT, password)
+
+    def test_the_manuals_compose_cluster_needs_its_password_and_follows_its_limit(self) -> None:
+        run("mkdir manual; cp compose.yaml manual")
+        Path("manual/compose.override.yaml").write_text(example("yaml", "x-settings"))
+        Path("manual/emulation.yaml").write_text(emulation_overrides())
+        prelude = "cd manual; export COMPOSE_FILE=compose.yaml:compose.override.yaml:emulation.yaml"
+        self.addCleanup(run, f"{prelude}; {COMPOSE} down --volumes")
+        run(f"{prelude}\n" + example("sh", "> .env").replace("--wait 60", "--wait 900"))
+        password = run(". manual/.env; echo $RUSSET_PASSWORD")
+        for port in CLUSTER_PORTS:
+            self.assertRaisesRegex(ReplyError, "NOAUTH", call, port, "PING")
+            self.assert_has_manuals_limit(port, password)
+
+    def assert_has_manuals_limit(self, port: int, password: str) -> None:
+        with closing(Client(port)) as client:
+            client.call("AUTH", password)
+            self.assertAlmostEqual(int(client.info("memory")["maxmemory"]), 2048 * MB * 3 // 4, delta=100)
 
     def start_cluster(self) -> None:
         run(f"{COMPOSE} up -d cluster")
@@ -240,3 +261,17 @@ def server_user() -> str:
 
 def state(container: str, name: str) -> str:
     return run(f"docker inspect --format '{{{{.State.{name}}}}}' {container}")
+
+
+def example(language: str, marker: str) -> str:
+    """The only code block of the manual's page that contains `marker`."""
+    blocks: list[str] = re.findall(f"```{language}\n(.*?)```", Path("docs/start/docker.md").read_text(), re.DOTALL)
+    (block,) = (block for block in blocks if marker in block)
+    return block
+
+
+def emulation_overrides() -> str:
+    """A Compose file without builds and health checks, seven of which would saturate the emulated CPU."""
+    services = ["cluster", *(f"node-{port}" for port in CLUSTER_PORTS)]
+    overrides = {"image": "russet", "pull_policy": "never", "healthcheck": {"disable": True}}
+    return json.dumps({"services": dict.fromkeys(services, overrides)})
