@@ -1,14 +1,16 @@
-"""Runs the commands that docs/operations/kubernetes.md prints."""
+"""Runs the commands that the manual prints for Kubernetes."""
 
 import re
 
 from testbed import REPOSITORY, TIMEOUT_SECONDS, run
 
+PAGES = ("docs/operations/kubernetes.md", "docs/reference/kubernetes-details.md")
+
 
 def run_example(marker: str, replacements: dict[str, str] | None = None) -> str:
     """Runs the only shell block that contains `marker`, after replacing its example names."""
-    page = (REPOSITORY / "docs/operations/kubernetes.md").read_text()
-    (script,) = (block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if marker in block)
+    text = "".join((REPOSITORY / page).read_text() for page in PAGES)
+    (script,) = (block for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL) if marker in block)
     for example, actual in (replacements or {}).items():
         assert example in script, script
         script = script.replace(example, actual)

@@ -1,4 +1,4 @@
-"""The procedures of "Zones" in docs/operations/kubernetes.md. Each node is a zone, and the volumes are bound to their zones."""
+"""The manual's procedures for zones. Each node is a zone, and the volumes are bound to their zones."""
 
 import time
 from collections import Counter
@@ -60,7 +60,7 @@ def upgrade(version: Version, previous: Version) -> None:
 
     with operation("move volumes to the empty zone"):
         for _ in range(2):
-            run_example("kubectl delete persistentvolumeclaim", {f"{NAME}-5": pod_in_fullest_zone()})
+            run_example("persistentvolumeclaim/data-", {f"{NAME}-5": pod_in_fullest_zone()})
     with operation("assign the replicas"):
         print(run_example("--move-replicas"))
     assert_survives_each_zone()
