@@ -1,4 +1,7 @@
-"""A full cache under a cgroup v2 limit, sized as docs/operations/memory.md advises. Redis's results are only reported."""
+"""A full cache under a cgroup v2 limit, sized as docs/operations/sizing.md advises.
+
+Redis's results are only reported.
+"""
 
 import random
 import time

@@ -400,6 +400,7 @@ fn documents() -> Vec<(PathBuf, String)> {
     let beside_code = [
         "scripts/README.md",
         "tests/guest/README.md",
+        "tests/guest/drop-in.md",
         "tests/kubernetes/README.md",
         "tests/protections.md",
         "tests/tcl-suites.md",
@@ -446,6 +447,28 @@ fn links_of_the_documents_lead_to_pages_and_headings() {
         }
     }
     assert!(wrong.is_empty(), "links that lead nowhere:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn pages_that_the_sources_and_the_deployment_files_name_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = Vec::new();
+    for extension in ["yaml", "txt", "tpl", "service"] {
+        files(&root.join("deploy"), extension, &mut paths);
+    }
+    let mut texts = sources();
+    for path in paths {
+        texts.push((path.display().to_string(), fs::read_to_string(&path).expect("a text file")));
+    }
+    let page = regex::Regex::new(r"\bdocs/[a-z/-]+\.md\b").expect("a pattern");
+    let mut count = 0;
+    for (name, text) in &texts {
+        for found in page.find_iter(text) {
+            assert!(root.join(found.as_str()).is_file(), "{name} names {}, which does not exist", found.as_str());
+            count += 1;
+        }
+    }
+    assert!(count > 0, "no page was recognized");
 }
 
 #[test]

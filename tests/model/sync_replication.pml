@@ -1,5 +1,6 @@
 /*
- * Synchronous replication of one shard (docs/internals/sync-replication.md), for the Spin model checker. scripts/check-model runs it.
+ * Synchronous replication of one shard (docs/internals/sync-replication.md), for the Spin model checker.
+ * scripts/check-model runs it.
  *
  * The property is linearizability: a reply reveals every write that any earlier reply has revealed.
  *

@@ -80,7 +80,11 @@ class Artifacts(unittest.TestCase):
         self.assertEqual(set(os.listdir(programs)) - before, {"russet"})
         self.assertEqual(len(list(project.glob("venv/lib/*/*/russet-*/licenses/THIRD-PARTY-NOTICES"))), 1)
 
-        page = (REPOSITORY / "docs/applications/testing.md").read_text().replace("PORT = 7000", f"PORT = {free_cluster_port()}")
+        page = (
+            (REPOSITORY / "docs/applications/testing.md")
+            .read_text()
+            .replace("PORT = 7000", f"PORT = {free_cluster_port()}")
+        )
         for name, source in re.findall(r"```python\n# (\S+)\n(.*?)```", page, re.DOTALL):
             (project / name).write_text(source)
         command = [str(programs / "pytest"), "--basetemp", str(project / "tmp")]
@@ -96,7 +100,9 @@ class Artifacts(unittest.TestCase):
         (root / "disk").mkdir()
         (root / "etc").mkdir()
         (root / "etc/russet").symlink_to("../disk")
-        [options] = re.findall(r"^tar -C / (.+) russet-", (REPOSITORY / "docs/start/install.md").read_text(), re.MULTILINE)
+        [options] = re.findall(
+            r"^tar -C / (.+) russet-", (REPOSITORY / "docs/start/install.md").read_text(), re.MULTILINE
+        )
         run("tar", "-C", root, *options.split(), self.file(".tar.gz"))
         self.assertCountEqual(os.listdir(root / "disk"), ["russet.conf", "sentinel.conf"])
 

@@ -471,7 +471,7 @@ fn the_charts_readiness_probes_pause_the_rolling_restart_of_a_sentinel_group() {
     }
 }
 
-/// The procedure in helm.md for tools that do not run hooks first.
+/// The procedure in docs/operations/kubernetes.md for tools that do not run hooks first.
 #[test]
 fn the_charts_shrinking_job_renders_apart_from_the_other_resources() {
     if !has_tool("RUSSET_TEST_HELM") {

@@ -13,7 +13,8 @@ image:
   pullSecrets: []
 
 # A cluster has `shards` masters, a Sentinel group one. Lowering either value with `helm template | kubectl apply`,
-# Kustomize or a selective sync of Argo CD loses keys: follow "Shrinking without Helm's hooks" in docs/operations/kubernetes.md.
+# Kustomize or a selective sync of Argo CD loses keys: follow "Shrinking without Helm's hooks" in
+# docs/operations/kubernetes.md.
 shards: 3
 replicasPerShard: 1
 
@@ -38,7 +39,8 @@ failbackWindowSeconds: 300
 
 zones:
   # Spread servers and sentinels over the machines' topology.kubernetes.io/zone, and make each server report its zone.
-  # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Zones" in docs/operations/kubernetes.md.
+  # It needs Kubernetes 1.35, or a feature gate. For a running release, follow "Enabling zones for a running release"
+  # in docs/reference/kubernetes-details.md.
   enabled: false
   # The zones that servers and sentinels may use, such as [eu-west-1a, eu-west-1b, eu-west-1c]. Without this list, one
   # machine in a further zone can leave every restarted pod pending. A change causes a rolling restart.

@@ -87,5 +87,5 @@ class State:
 
 
 def container_bytes(maxmemory: int) -> int:
-    """The size that docs/operations/memory.md recommends."""
+    """The size that docs/operations/sizing.md recommends for a small container."""
     return maxmemory * 5 // 4 + 64 * MB

@@ -1,5 +1,6 @@
-// ioredis's Cluster with the settings of docs/applications/clients.md: clients that are idle while a master freezes use its
-// successor afterwards. A frozen master keeps its connections open, so at the defaults they wait for it indefinitely.
+// ioredis's Cluster with the settings of docs/applications/clients.md: clients that are idle while a master freezes
+// use its successor afterwards. A frozen master keeps its connections open, so at the defaults they wait for it
+// indefinitely.
 const { once } = require("node:events");
 const Redis = require("ioredis");
 

@@ -1,4 +1,4 @@
-//! The restore procedures of docs/operations/backups.md and docs/operations/cluster.md, with real processes.
+//! The restore procedures of docs/operations/restoring.md, with real processes.
 
 use std::fs;
 use std::path::Path;

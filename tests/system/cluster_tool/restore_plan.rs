@@ -6,7 +6,7 @@ use super::backup_schedule::standalone;
 use super::harness::{Lab, RUSSET, expect};
 
 const RESTORE: &str = "cluster restore @0 backup --flush --yes";
-/// The permissions that docs/operations/backups.md requires.
+/// The permissions that docs/reference/persistence-details.md requires.
 const OPERATOR: &str = "ACL SETUSER operator on nopass ~* +info +cluster|nodes +cluster|info +config|get +ping \
                         +select +get +set +del +restore +wait +function|load +flushall +@search";
 

@@ -188,7 +188,8 @@ fn slots_move_to_and_from_redis_and_valkey() {
     }
 }
 
-/// Follows docs/operations/upgrade.md. With `RUSSET_UPGRADE_FROM`, the cluster starts on that binary and finally returns to it.
+/// Follows docs/operations/upgrade.md. With `RUSSET_UPGRADE_FROM`, the cluster starts on that binary and finally
+/// returns to it.
 #[test]
 fn a_rolling_restart_loses_no_write() {
     let old = crate::upgrade::released_binary();

@@ -60,6 +60,11 @@ fn the_backups_page_runs() {
 }
 
 #[test]
+fn the_restoring_page_runs() {
+    run("docs/operations/restoring.md");
+}
+
+#[test]
 fn the_caching_page_runs() {
     run("docs/applications/caching.md");
 }

@@ -98,9 +98,9 @@ fn the_info_reference_is_current() {
 }
 
 #[test]
-fn the_library_page_shows_the_tested_example() {
-    let page = fs::read_to_string(format!("{ROOT}/docs/library.md")).expect("the page");
-    assert!(page.contains(include_str!("library.rs")), "copy tests/system/manual/library.rs into docs/applications/library.md");
+fn the_testing_page_shows_the_tested_example() {
+    let page = fs::read_to_string(format!("{ROOT}/docs/applications/testing.md")).expect("the page");
+    assert!(page.contains(include_str!("library.rs")), "copy tests/system/manual/library.rs into the page");
 }
 
 #[test]

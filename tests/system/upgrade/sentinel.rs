@@ -15,7 +15,8 @@ use crate::wait::{TIMEOUT, wait_for, wait_until};
 /// Nodes 0 and 1 are the servers.
 pub const SENTINELS: Range<u16> = 2..5;
 
-/// Follows docs/operations/upgrade.md. With `RUSSET_UPGRADE_FROM`, the group starts on that binary and finally returns to it.
+/// Follows docs/operations/upgrade.md. With `RUSSET_UPGRADE_FROM`, the group starts on that binary and finally
+/// returns to it.
 #[test]
 fn a_rolling_restart_loses_no_write() {
     let (mut lab, old) = (Lab::new(), released_binary());

@@ -1,6 +1,6 @@
 //! The HTTP endpoint: Prometheus metrics, health probes and the web console. It runs on its own thread and reads what
-//! the event loop has published, so it responds while the loop is blocked. See docs/internals/http.md. Deliberately absent:
-//! binding sockets and starting the thread. Called by `reactor`.
+//! the event loop has published, so it responds while the loop is blocked. See docs/internals/http.md.
+//! Deliberately absent: binding sockets and starting the thread. Called by `reactor`.
 
 mod access;
 mod connections;

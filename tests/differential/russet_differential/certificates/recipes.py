@@ -143,7 +143,8 @@ RECIPES = {
     "ssh-keygen: PEM": "rm node.key; ssh-keygen -t ecdsa -m PEM -N secret -f node.key; certify",
 }
 
-# The recipes that docs/operations/tls.md lists under "Limits", and the text that the start-up log must have for each.
+# The recipes that docs/reference/security-details.md lists as unsupported, and the text that the start-up log must have
+# for each.
 UNSUPPORTED = {
     "openssl: Ed448": "the curve Ed448 is not supported",
     "openssl: secp256k1 in the CA": "the curve secp256k1 is not supported",

@@ -129,7 +129,7 @@ def _run(deployment: Deployment, batch: Sequence[Case], rng: Random, totals: Cou
 
 
 def _is_known_difference(request: str, events: list[str], redis_events: list[str]) -> bool:
-    """docs/start/compatibility.md lists these."""
+    """docs/reference/differences.md lists these."""
     command = request.partition(" ")[0]
     # SORT looks up its patterns in another order, and MIGRATE deletes a repeated key only once.
     if command in ("SORT", "MIGRATE") and set(events) == set(redis_events):

@@ -140,7 +140,12 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     }
     for domain in request.survive {
         let message = format!("without sentinels, nothing replaces the master after the loss of its {}", domain.noun());
-        checker.add(Warning, loss_code(*domain), message, "Run replicas and sentinels, as docs/operations/sentinel.md describes.");
+        checker.add(
+            Warning,
+            loss_code(*domain),
+            message,
+            "Run replicas and sentinels, as docs/operations/sentinel.md describes.",
+        );
     }
     let mut findings = checker.findings;
     findings.extend(check_restore_unless_denied(client, &survey, &results).await);

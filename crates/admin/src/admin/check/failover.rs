@@ -122,7 +122,12 @@ impl Checker<'_> {
                     _ => continue,
                 };
             let message = format!("the {kind} certificate of {owner} {state}");
-            self.add(severity, "certificate", message, "Renew it as docs/operations/tls.md describes; new connections need it.");
+            self.add(
+                severity,
+                "certificate",
+                message,
+                "Renew it as docs/operations/tls.md describes; new connections need it.",
+            );
         }
     }
 }

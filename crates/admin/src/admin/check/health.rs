@@ -121,9 +121,10 @@ impl Checker<'_> {
         let address = &node.address;
         let reason = node.info.text("sync_replication_reason");
         let (severity, remedy) = match node.sync_state() {
-            Some("down") => {
-                (impact, "Restart the nodes of the in-sync set, or follow docs/operations/durability.md to force a takeover.")
-            }
+            Some("down") => (
+                impact,
+                "Restart the nodes of the in-sync set, or follow docs/operations/durability.md to force a takeover.",
+            ),
             _ if self.survey.is_outside_in_sync_set(node) => {
                 let remedy = "A current Russet rejoins once it has caught up with its master. If this persists, check its \
                               version, CPU load, disk and network.";

@@ -145,7 +145,9 @@ pub(super) async fn require_access(session: &Session<'_>, from: &Node, to: &Node
         && let Ok(to) = Settings::fetch(&session.client, to).await
         && let Some(obstacle) = peer_access::obstacle(&from, &to, purpose)
     {
-        bail!("{obstacle}\nNothing was changed. docs/operations/security.md lists the permissions that masteruser needs.");
+        bail!(
+            "{obstacle}\nNothing was changed. docs/operations/security.md lists the permissions that masteruser needs."
+        );
     }
     Ok(())
 }

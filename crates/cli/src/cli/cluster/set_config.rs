@@ -124,7 +124,8 @@ fn require_connected_bus(before: &[Settings<'_>], after: &[Settings<'_>]) -> Res
     };
     if is_connected(before) && !is_connected(after) {
         bail!(
-            "this change would partition the cluster bus; follow the steps under \"Cluster bus\" in docs/operations/security.md"
+            "this change would partition the cluster bus; follow the steps under \"Cluster bus\" in \
+             docs/operations/security.md"
         );
     }
     Ok(())

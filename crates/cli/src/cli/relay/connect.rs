@@ -143,7 +143,9 @@ async fn open(relay: &Relay, master: SocketAddr) -> io::Result<TcpStream> {
 
 fn describe(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::AddrNotAvailable => format!("{}; if no local port is free, see docs/operations/relay.md", reason(error)),
+        io::ErrorKind::AddrNotAvailable => {
+            format!("{}; if no local port is free, see docs/reference/replication-details.md", reason(error))
+        }
         _ => reason(error),
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Mean {
 
 macro_rules! figures {
     ($($variant:ident $name:literal,)*) => {
-        /// The figures of a report, which are defined in `docs/operations/misses.md`.
+        /// The figures of a report, which are defined in `docs/reference/monitoring-details.md`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Figure { $($variant,)* }
 

@@ -1,6 +1,7 @@
 //! Selects the cryptographic library: aws-lc-rs with the Cargo feature of that name, and otherwise ring.
 //!
-//! The two have the same interface, so no other module names either. docs/internals/packages.md explains why both remain.
+//! The two have the same interface, so no other module names either. docs/internals/packages.md explains why both
+//! remain.
 
 #[cfg(feature = "aws-lc-rs")]
 mod aws_lc;

@@ -100,8 +100,8 @@ impl Checker<'_> {
     fn failed_sentinels(&mut self, sentinels: &Sentinels) {
         for (address, error) in &sentinels.failed {
             if error.kind == ErrorKind::Denied {
-                let remedy = "Set RUSSET_SENTINEL_PASSWORD, and pass --sentinel-user if needed. docs/reference/findings.md lists \
-                              the permissions.";
+                let remedy = "Set RUSSET_SENTINEL_PASSWORD, and pass --sentinel-user if needed. \
+                              docs/reference/findings.md lists the permissions.";
                 self.add(Warning, "not-checked", format!("sentinel not checked: {error}"), remedy);
             } else if error.reply().starts_with("ERR No such master") {
                 let message = format!("sentinel {address} does not monitor this master, but others count on its vote");

@@ -1,6 +1,6 @@
-//! `russet migrate --copy`: copies keys as an ordinary client, between any two topologies. docs/internals/copy.md explains
-//! why the result is correct. Deliberately absent: users, directives, search indexes, and moving the clients. Called by
-//! `migrate`.
+//! `russet migrate --copy`: copies keys as an ordinary client, between any two topologies. docs/internals/copy.md
+//! explains why the result is correct. Deliberately absent: users, directives, search indexes, and moving the clients.
+//! Called by `migrate`.
 
 mod changes;
 mod controls;
