@@ -222,6 +222,8 @@ fn block_on(work: LocalBoxFuture<'_, Result<Outcome>>) -> Result<Outcome> {
 /// The whole command line, including the parts that keep Redis's syntax and have their own parsers.
 fn documented() -> Command {
     let path = |argument: clap::Arg| argument.value_parser(value_parser!(PathBuf));
+    let relaxed = arg!(--relaxed "Try a file of an unknown RDB version");
+    let check_rdb = Command::new("check-rdb").about("Verify an RDB file").args([path(arg!(<FILE>)), relaxed.clone()]);
     let check_aof = Command::new("check-aof").about("Verify, repair or truncate an AOF").args([
         arg!(--fix "Truncate a corrupt tail"),
         arg!(--"truncate-to-timestamp" <SECONDS> "Discard everything after a Unix time"),
@@ -231,14 +233,11 @@ fn documented() -> Command {
         path(arg!(<IN> "An RDB file, an AOF, or an AOF directory")),
         path(arg!(<OUT> "The file to write")),
         arg!(--to <FORMAT> "The target format").value_parser(["redis", "valkey", "redis-7.0", "aof"]),
+        relaxed,
     ]);
     Tool::command()
         .subcommand_required(false)
         .arg(path(arg!(--sentinel <CONFIG> "Run as a sentinel, which stores its state in this file")))
         .arg(arg!(-v --version "Print the version"))
-        .subcommands([
-            Command::new("check-rdb").about("Verify an RDB file").arg(path(arg!(<FILE>))),
-            check_aof,
-            convert,
-        ])
+        .subcommands([check_rdb, check_aof, convert])
 }
