@@ -3,8 +3,10 @@
 Each server, Russet or Valkey 9.1, runs three full masters and three replicas, with TLS, client certificates and a save
 every minute. All clusters run at the same time. A client reads, verifies and overwrites values whose size drifts, and
 reconnects often. Russet also serves its proxy port and scrapes of its metrics. At each interval, a node restarts, a
-shard fails over or slots move. The table gives the mean of the shard that is never restarted, in the last two quarters
-of the run. A PING is sent every 50 ms, and its time includes the delays of this client. A corrupt value fails the run.
+shard fails over or slots move. The client follows redirections, and retries after an error. A request succeeds if it is
+answered within a second. A second is available if requests succeeded in it, and none failed. The resources are the mean
+of the shard that is never restarted, in the last two quarters of the run. A PING is sent to each node every 50 ms, and
+its time includes the delays of this client. Each wait above 100 ms is printed. A corrupt value fails the run.
 """
 
 import csv
@@ -25,7 +27,7 @@ from ..report import Metric, Report, Sample
 from ..soak import plot
 from ..soak.load import MEAN_BYTES_MAX, Load
 from ..soak.nodes import Cluster
-from ..soak.readings import FIGURES, Monitor, Reading
+from ..soak.readings import FIGURES, Monitor, Reading, watch_own_delays
 
 READING_COUNT = 240
 COUNTERS = ("requests", "failed requests", "connections", "correct reads", "stale reads", "corrupt reads")
@@ -40,7 +42,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         ("--megabytes", 64, "maxmemory of each node"),
     ):
         parser.add_argument(name, type=options.at_least(1), default=default, help=f"{meaning} (default: {default})")
-    parser.add_argument("--output", type=Path, default=Path("target"), help="directory for soak.svg and soak.tsv")
+    parser.add_argument("--output", type=Path, default=Path("target"), help="directory for the plot, data and logs")
 
 
 def run(args: Namespace) -> None:
@@ -49,7 +51,7 @@ def run(args: Namespace) -> None:
     args.output.mkdir(parents=True, exist_ok=True)
     report = Report(__doc__, args.servers, 1)
     with ExitStack() as stack:
-        soaks = [Soak(stack, program, args.megabytes) for program in args.servers]
+        soaks = [Soak(stack, program, args.megabytes, args.output) for program in args.servers]
         try:
             run_together(soaks, args)
         finally:
@@ -63,10 +65,10 @@ def run(args: Namespace) -> None:
 
 
 class Soak:
-    def __init__(self, stack: ExitStack, program: Program, megabytes: int) -> None:
+    def __init__(self, stack: ExitStack, program: Program, megabytes: int, log_directory: Path) -> None:
         directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="russet-bench-"))
         self._name = program.name
-        self._cluster = Cluster(stack, program, Path(directory), megabytes)
+        self._cluster = Cluster(stack, program, Path(directory), megabytes, log_directory)
         self.load = stack.enter_context(closing(Load(self._cluster, megabytes)))
         wait_until("every master to be full", self._fill, timeout=3600, interval=0)
         self.monitors = [Monitor(node) for node in self._cluster.nodes]
@@ -88,6 +90,7 @@ class Soak:
 
     def summary(self, seconds: int) -> Sample:
         sample: Sample = {Metric(name, 0): self.load.counts[name] for name in COUNTERS}
+        sample |= self.load.availability.summary(seconds)
         oldest = [reading for reading in self.readings if reading.node % SHARD_COUNT == 0]
         for figure in FIGURES:
             of_figure = [reading for reading in oldest if reading.figure == figure]
@@ -107,9 +110,10 @@ class Soak:
 def run_together(soaks: list[Soak], args: Namespace) -> None:
     stop = Event()
     monitors = [monitor for soak in soaks for monitor in soak.monitors]
-    with ThreadPoolExecutor(len(monitors) + 2 * len(soaks)) as pool:
+    with ThreadPoolExecutor(len(monitors) + 2 * len(soaks) + 1) as pool:
         try:
             tasks = [pool.submit(monitor.ping, stop) for monitor in monitors]
+            tasks.append(pool.submit(watch_own_delays, stop))
             for soak in soaks:
                 tasks.append(pool.submit(soak.load.run, args.rate, stop))
                 tasks.append(pool.submit(soak.observe, args.seconds, args.event_seconds, stop))

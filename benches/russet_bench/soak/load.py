@@ -9,6 +9,7 @@ from collections import Counter
 from threading import Event
 
 from ..client import Client, Reply, ReplyError, Request
+from .availability import Availability
 from .nodes import Cluster
 
 TAG_COUNT = 1000
@@ -20,11 +21,16 @@ DRIFT_SECONDS = 1200
 # One batch in this many uses a new connection, and one in this many the proxy port.
 RECONNECT_BATCHES = 5
 PROXY_BATCHES = 4
+# A batch fails unless it is answered in this time, including redirections and retries.
+DEADLINE_SECONDS = 1
+RETRY_SECONDS = 0.02
 
 
 class Load:
     def __init__(self, cluster: Cluster, megabytes: int) -> None:
         self.counts: Counter[str] = Counter()
+        self.availability = Availability()
+        self._started_at = time.monotonic()
         self._cluster = cluster
         self._rng = random.Random(1)
         # Even the smallest values overfill the three shards.
@@ -35,10 +41,13 @@ class Load:
         self._acknowledged: dict[str, int] = {}
 
     def run(self, rate: int, stop: Event) -> None:
-        start = time.monotonic()
+        """Discards the figures of the batches that filled the cluster."""
+        self.counts.clear()
+        self.availability = Availability()
+        self._started_at = time.monotonic()
         while not stop.is_set():
             began = time.monotonic()
-            phase = math.cos(2 * math.pi * (began - start) / DRIFT_SECONDS)
+            phase = math.cos(2 * math.pi * (began - self._started_at) / DRIFT_SECONDS)
             mean_bytes = MEAN_BYTES_MIN + (MEAN_BYTES_MAX - MEAN_BYTES_MIN) * (1 + phase) / 2
             self.send_batch(int(mean_bytes), reconnects=self._rng.randrange(RECONNECT_BATCHES) == 0)
             stop.wait(began + 2 * BATCH_KEYS / rate - time.monotonic())
@@ -52,18 +61,14 @@ class Load:
         for key in keys:
             size = self._rng.randrange(mean_bytes // 2, mean_bytes * 3 // 2)
             requests.append(("SET", key, value_of(key, version, size), "EX", self._rng.randrange(60, 7200)))
-        port = self._choose_port(tag)
-        if reconnects:
-            self._disconnect(port)
-        try:
-            replies = self._connect(port).pipeline(requests)
-        except OSError:
-            self.counts["failed requests"] += len(requests)
-            self._disconnect(port)
-            self._port_of_tag.pop(tag, None)
+        began = time.monotonic() - self._started_at
+        replies, is_repeated = self._exchange(tag, requests, reconnects=reconnects)
+        ended = time.monotonic() - self._started_at
+        is_served = replies is not None and ended - began <= DEADLINE_SECONDS
+        self.counts["requests" if is_served else "failed requests"] += len(requests)
+        self.availability.record(began, ended, len(requests), is_served=is_served, is_repeated=is_repeated)
+        if replies is None:
             return
-        for reply in replies:
-            self._count(tag, reply)
         for key, read, written in zip(keys, replies[:BATCH_KEYS], replies[BATCH_KEYS:], strict=True):
             if isinstance(read, bytes):
                 self.counts[verdict(key, read, self._acknowledged.get(key, 0))] += 1
@@ -74,19 +79,39 @@ class Load:
         for port in list(self._clients):
             self._disconnect(port)
 
+    def _exchange(self, tag: int, requests: list[Request], *, reconnects: bool) -> tuple[list[Reply] | None, bool]:
+        """Acts like a cluster client: it follows `MOVED`, and retries on a random node after any other error.
+
+        Returns the replies, or None at the deadline, and whether there was a retry.
+        """
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        is_repeated = False
+        port = self._choose_port(tag)
+        if reconnects:
+            self._disconnect(port)
+        while time.monotonic() < deadline:
+            try:
+                replies = self._connect(port).pipeline(requests)
+                errors = [str(reply) for reply in replies if isinstance(reply, ReplyError)]
+            except OSError as error:
+                self._disconnect(port)
+                errors = [str(error)]
+            if not errors:
+                return replies, is_repeated
+            if errors[0].startswith("MOVED"):
+                port = int(errors[0].rpartition(":")[2])
+            else:
+                is_repeated = True
+                time.sleep(RETRY_SECONDS)
+                port = self._rng.choice(self._cluster.nodes).tls_port
+            self._port_of_tag[tag] = port
+        return None, is_repeated
+
     def _choose_port(self, tag: int) -> int:
         node = self._rng.choice(self._cluster.nodes)
         if node.is_russet and self._rng.randrange(PROXY_BATCHES) == 0:
             return node.proxy_port
         return self._port_of_tag.setdefault(tag, node.tls_port)
-
-    def _count(self, tag: int, reply: Reply) -> None:
-        if not isinstance(reply, ReplyError):
-            self.counts["requests"] += 1
-        elif str(reply).startswith("MOVED"):
-            self._port_of_tag[tag] = int(str(reply).rpartition(":")[2])
-        else:
-            self.counts["failed requests"] += 1
 
     def _connect(self, port: int) -> Client:
         if port not in self._clients:

@@ -16,8 +16,11 @@ MOVED_SLOTS = 200
 class Node:
     """The plain port serves only administration and readings."""
 
-    def __init__(self, program: Program, directory: Path, options: Sequence[str]) -> None:
+    def __init__(self, program: Program, directory: Path, log_directory: Path, options: Sequence[str]) -> None:
         directory.mkdir()
+        self.name = f"{program.name}-{directory.name}"
+        log = log_directory.resolve() / f"soak-{self.name}.log"
+        log.unlink(missing_ok=True)
         self.directory = directory
         self.is_russet = is_russet(program)
         self.port = free_port()
@@ -26,7 +29,7 @@ class Node:
         self.http_port = free_port()
         bus_port = free_port()
         self._program = program
-        self._options = [*options, "--dir", str(directory)]
+        self._options = [*options, "--dir", str(directory), "--logfile", str(log)]
         self._options += ["--tls-port", str(self.tls_port), "--cluster-port", str(bus_port)]
         if self.is_russet:
             self._options += ["--tls-proxy-port", str(self.proxy_port), "--http-port", str(self.http_port)]
@@ -54,7 +57,7 @@ class Node:
 class Cluster:
     """Nodes `n` and `n + 3` form shard `n`. Shard 0 is never restarted."""
 
-    def __init__(self, stack: ExitStack, program: Program, directory: Path, megabytes: int) -> None:
+    def __init__(self, stack: ExitStack, program: Program, directory: Path, megabytes: int, logs: Path) -> None:
         self.tls = _create_certificates(directory)
         directives = {
             "cluster-enabled": "yes",
@@ -71,7 +74,7 @@ class Cluster:
         options = [word for name, value in directives.items() for word in (f"--{name}", value)]
         self.nodes: list[Node] = []
         for index in range(2 * SHARD_COUNT):
-            node = Node(program, directory / str(index), [*options, *IMMEDIATE_SYNC])
+            node = Node(program, directory / str(index), logs, [*options, *IMMEDIATE_SYNC])
             stack.callback(node.close)
             node.server.client.call("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
             self.nodes.append(node)

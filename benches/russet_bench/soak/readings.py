@@ -2,8 +2,10 @@
 
 import os
 import stat
+import sys
 import time
 from contextlib import closing, suppress
+from datetime import datetime
 from http.client import HTTPConnection
 from pathlib import Path
 from queue import SimpleQueue
@@ -17,6 +19,7 @@ from .nodes import Node
 
 MEGABYTE = 1 << 20
 PING_SECONDS = 0.05
+LONG_WAIT_SECONDS = 0.1
 # The figures that are plotted and summarized. The file of readings also has Russet's accounts.
 FIGURES = (
     "RSS (MB)",
@@ -53,7 +56,9 @@ class Monitor:
                 while not stop.wait(PING_SECONDS):
                     start = time.monotonic()
                     client.call("PING")
-                    self._ping_seconds.put(time.monotonic() - start)
+                    seconds = time.monotonic() - start
+                    self._ping_seconds.put(seconds)
+                    report_long_wait(f"a PING to {self._node.name}", seconds)
 
     def read(self) -> dict[str, float]:
         """CPU time and the longest PING cover the time since the last call."""
@@ -99,6 +104,22 @@ class Monitor:
             response.read()
             if response.status != 200:
                 raise BenchError(f"/metrics answered with status {response.status}")
+
+
+def watch_own_delays(stop: Event) -> None:
+    """Reports the pauses of this process, which lengthen a PING although its server is not at fault."""
+    while True:
+        start = time.monotonic()
+        if stop.wait(PING_SECONDS):
+            return
+        report_long_wait("the client itself", time.monotonic() - start - PING_SECONDS)
+
+
+def report_long_wait(subject: str, seconds: float) -> None:
+    """Prints the time of day, for comparison with the nodes' logs."""
+    if seconds > LONG_WAIT_SECONDS:
+        now = datetime.now().time().isoformat("milliseconds")
+        print(f"{now}: {subject} has waited for {1000 * seconds:.0f} ms", file=sys.stderr)
 
 
 def disk_bytes(paths: list[Path]) -> int:
