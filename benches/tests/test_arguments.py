@@ -39,6 +39,7 @@ DOCUMENTED = [
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin --preload l",
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
+    "sentinel-failover --program p --down-after 1000",
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "slow-link --binary p --redis r --keys 9 --cases restore,cpu",
