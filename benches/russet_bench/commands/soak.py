@@ -4,9 +4,10 @@ Each server, Russet or Valkey 9.1, runs three full masters and three replicas, w
 every minute. All clusters run at the same time. A client reads, verifies and overwrites values whose size drifts, and
 reconnects often. Russet also serves its proxy port and scrapes of its metrics. At each interval, a node restarts, a
 shard fails over or slots move. The client follows redirections, and retries after an error. A request succeeds if it is
-answered within a second. A second is available if requests succeeded in it, and none failed. The resources are the mean
-of the shard that is never restarted, in the last two quarters of the run. A PING is sent to each node every 50 ms, and
-its time includes the delays of this client. Each wait above 100 ms is printed. A corrupt value fails the run.
+answered within a second. Requests that fall due while the client waits for a failing one count as failed too. A second
+is available if requests succeeded in it, and none failed. The resources are the mean of the shard that is never
+restarted, in the last two quarters of the run. A PING is sent to each node every 50 ms, and its time includes the
+delays of this client. Each wait above 100 ms is printed. A corrupt value fails the run.
 """
 
 import csv

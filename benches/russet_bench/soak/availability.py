@@ -9,12 +9,16 @@ from ..report import Metric, Sample
 class Availability:
     """Times are seconds since the start of the load."""
 
-    def __init__(self) -> None:
+    def __init__(self, requests_per_second: int) -> None:
+        self._requests_per_second = requests_per_second
         self._counts: Counter[str] = Counter()
         self._served_seconds: set[int] = set()
         self._failed_seconds: set[int] = set()
 
     def record(self, began: float, ended: float, request_count: int, *, is_served: bool, is_repeated: bool) -> None:
+        """The client sends nothing while it waits. The requests that fell due meanwhile share a batch's failure."""
+        if is_repeated or not is_served:
+            request_count = max(request_count, round((ended - began) * self._requests_per_second))
         self._counts["sent"] += request_count
         if not is_served:
             self._failed_seconds.update(range(math.floor(began), math.floor(ended) + 1))

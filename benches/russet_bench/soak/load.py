@@ -6,6 +6,7 @@ import math
 import random
 import time
 from collections import Counter
+from collections.abc import Callable
 from threading import Event
 
 from ..client import Client, Reply, ReplyError, Request
@@ -29,7 +30,7 @@ RETRY_SECONDS = 0.02
 class Load:
     def __init__(self, cluster: Cluster, megabytes: int) -> None:
         self.counts: Counter[str] = Counter()
-        self.availability = Availability()
+        self.availability = Availability(0)
         self._started_at = time.monotonic()
         self._cluster = cluster
         self._rng = random.Random(1)
@@ -43,7 +44,7 @@ class Load:
     def run(self, rate: int, stop: Event) -> None:
         """Discards the figures of the batches that filled the cluster."""
         self.counts.clear()
-        self.availability = Availability()
+        self.availability = Availability(rate)
         self._started_at = time.monotonic()
         while not stop.is_set():
             began = time.monotonic()
@@ -62,27 +63,31 @@ class Load:
             size = self._rng.randrange(mean_bytes // 2, mean_bytes * 3 // 2)
             requests.append(("SET", key, value_of(key, version, size), "EX", self._rng.randrange(60, 7200)))
         began = time.monotonic() - self._started_at
-        replies, is_repeated = self._exchange(tag, requests, reconnects=reconnects)
+
+        def verify(replies: list[Reply]) -> None:
+            for key, read, written in zip(keys, replies[:BATCH_KEYS], replies[BATCH_KEYS:], strict=True):
+                if isinstance(read, bytes):
+                    self.counts[verdict(key, read, self._acknowledged.get(key, 0))] += 1
+                if written == b"OK":
+                    self._acknowledged[key] = version
+
+        is_answered, is_repeated = self._exchange(tag, requests, verify, reconnects=reconnects)
         ended = time.monotonic() - self._started_at
-        is_served = replies is not None and ended - began <= DEADLINE_SECONDS
+        is_served = is_answered and ended - began <= DEADLINE_SECONDS
         self.counts["requests" if is_served else "failed requests"] += len(requests)
         self.availability.record(began, ended, len(requests), is_served=is_served, is_repeated=is_repeated)
-        if replies is None:
-            return
-        for key, read, written in zip(keys, replies[:BATCH_KEYS], replies[BATCH_KEYS:], strict=True):
-            if isinstance(read, bytes):
-                self.counts[verdict(key, read, self._acknowledged.get(key, 0))] += 1
-            if written == b"OK":
-                self._acknowledged[key] = version
 
     def close(self) -> None:
         for port in list(self._clients):
             self._disconnect(port)
 
-    def _exchange(self, tag: int, requests: list[Request], *, reconnects: bool) -> tuple[list[Reply] | None, bool]:
+    def _exchange(
+        self, tag: int, requests: list[Request], verify: Callable[[list[Reply]], None], *, reconnects: bool
+    ) -> tuple[bool, bool]:
         """Acts like a cluster client: it follows `MOVED`, and retries on a random node after any other error.
 
-        Returns the replies, or None at the deadline, and whether there was a retry.
+        `verify` gets the replies of every attempt. Returns whether an attempt had no error, and whether there was a
+        retry.
         """
         deadline = time.monotonic() + DEADLINE_SECONDS
         is_repeated = False
@@ -92,12 +97,13 @@ class Load:
         while time.monotonic() < deadline:
             try:
                 replies = self._connect(port).pipeline(requests)
+                verify(replies)
                 errors = [str(reply) for reply in replies if isinstance(reply, ReplyError)]
             except OSError as error:
                 self._disconnect(port)
                 errors = [str(error)]
             if not errors:
-                return replies, is_repeated
+                return True, is_repeated
             if errors[0].startswith("MOVED"):
                 port = int(errors[0].rpartition(":")[2])
             else:
@@ -105,7 +111,7 @@ class Load:
                 time.sleep(RETRY_SECONDS)
                 port = self._rng.choice(self._cluster.nodes).tls_port
             self._port_of_tag[tag] = port
-        return None, is_repeated
+        return False, is_repeated
 
     def _choose_port(self, tag: int) -> int:
         node = self._rng.choice(self._cluster.nodes)

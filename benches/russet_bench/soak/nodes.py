@@ -35,6 +35,9 @@ class Node:
             self._options += ["--tls-proxy-port", str(self.proxy_port), "--http-port", str(self.http_port)]
             # A failback would change the roles between the events.
             self._options += ["--cluster-failback", "no"]
+        else:
+            # Russet does this by default.
+            self._options += ["--shutdown-on-sigterm", "failover"]
         self._stack = ExitStack()
         self.server = self._launch()
 
