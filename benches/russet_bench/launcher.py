@@ -29,6 +29,12 @@ class Program:
     # False for a second build of Russet, which has a column but no part in the ratios.
     is_rival: bool = True
 
+    def executable(self) -> str:
+        found = shutil.which(self.path) or shutil.which(os.path.abspath(self.path))
+        if found is None:
+            raise BenchError(f"{self.path} is not an executable file")
+        return found
+
 
 class LoadError(BenchError):
     """redis-benchmark failed, as it does on the first error reply."""
@@ -83,9 +89,7 @@ def launch(
     parent_directory: str | None = None,
 ) -> Iterator[Server]:
     """Starts a server without persistence. `pin` gives the server one core and its load another."""
-    executable = shutil.which(program.path) or shutil.which(os.path.abspath(program.path))
-    if executable is None:
-        raise BenchError(f"{program.path} is not an executable file")
+    executable = program.executable()
     port = port or free_port()
     _require_available(port)
     with tempfile.TemporaryDirectory(

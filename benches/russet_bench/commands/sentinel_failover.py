@@ -63,7 +63,7 @@ def start_sentinel(stack: ExitStack, program: Program, master_port: int, down_af
         f"bind {HOST}\nport {port}\nsentinel monitor m {HOST} {master_port} 2\n"
         f"sentinel down-after-milliseconds m {down_after_ms}\nsentinel failover-timeout m 60000\n"
     )
-    stack.enter_context(spawn([program.path, str(config), "--sentinel"], preload=program.preload))
+    stack.enter_context(spawn([program.executable(), str(config), "--sentinel"], preload=program.preload))
     return port
 
 
