@@ -1,11 +1,12 @@
 """Peak memory of a full cache.
 
 Peak anonymous memory of a master and its child processes per byte of payload: the names and values of the keys that it
-holds at the end. Pages that are shared after a fork count once. Each round starts a new master with `allkeys-lru`,
-which receives one and a half times its limit in random strings with a TTL. Their lengths are log-normal around the
-given median. A client then writes new keys at a fixed rate while the master rests, saves, and gives a new replica a
-full sync. The sync is complete once the replica lags by at most 4 MB. A duration of "inf" means that it failed three
-times or timed out; its peak is then that of the failed attempts. Nothing is pinned.
+holds at the end. Pages that are shared after a fork count once, and Russet's temporary files do not count. Each round
+starts a new master with `allkeys-lru`, which receives one and a half times its limit in random strings with a TTL.
+Their lengths are log-normal around the given median. A client then writes new keys at a fixed rate while the master
+rests, saves, and gives a new replica a full sync. The sync is complete once the replica lags by at most 4 MB. A
+duration of "inf" means that it failed three times or timed out; its peak is then that of the failed attempts. Nothing
+is pinned.
 """
 
 import math
