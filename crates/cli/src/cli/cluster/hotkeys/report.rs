@@ -119,7 +119,9 @@ fn shard_remedy(seed: &Address, load: &Load, index: usize) -> Option<String> {
         Cause::OneKey(name) => {
             format!("The key \"{}\" causes that, so moving slots would only move the load.", escape(&name))
         }
-        Cause::ManyKeys => format!("No single key causes that. {spread}"),
+        Cause::ManyKeys => {
+            format!("No single key causes that, unless commands such as MGET name it beside others. {spread}")
+        }
         Cause::NoKeys => "Commands without keys cause that, such as PUBLISH; see its INFO commandstats.".to_owned(),
         Cause::Unknown => format!("Whether a single key causes that is unknown. {spread}"),
     };
