@@ -129,7 +129,8 @@ class Shard:
             self.write_in_bulk(2 * MB)
 
     def shift(self, batches: Batches) -> None:
-        """Replaces the contents of the cache."""
+        """Replaces the contents of the cache, with the setting that docs/operations/sizing.md advises for that."""
+        self.master.client.call("CONFIG", "SET", "maxmemory-eviction-tenacity", 100)
         self.batches = batches
         self.write_in_bulk(MAXMEMORY_BYTES * 5 // 4)
 
