@@ -691,6 +691,21 @@ fn a_command_larger_than_the_send_window_reaches_the_replica() {
     }
 }
 
+/// A replica that waits for the rest of a command acknowledges only once a second.
+#[test]
+fn a_command_larger_than_the_send_window_does_not_wait_for_periodic_acknowledgements() {
+    let mut world = World::new(34, 3, &[("repl-diskless-sync-delay", "0")]);
+    for (replica, master) in [(1, "10.0.0.1"), (2, "10.0.0.2")] {
+        ask(&mut world, replica, &["REPLICAOF", master, "6379"]);
+        assert!(answers(&mut world, replica, &["INFO", "replication"], "master_link_status:up"));
+    }
+    for length in [40_000_000, 35_000_000] {
+        ask(&mut world, 0, &["SET", "long", &"v".repeat(length)]);
+        let has_arrived = |world: &mut World| ask(world, 2, &["STRLEN", "long"]) == Some(format!(":{length}"));
+        assert!(world.run_until(900, has_arrived), "{length} bytes");
+    }
+}
+
 /// A server that starts as a master continues the history of its files with a new replication ID, until it gets
 /// REPLICAOF.
 #[test]

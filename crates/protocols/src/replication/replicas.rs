@@ -124,6 +124,10 @@ pub struct Replica {
     pub read_back: ReadBack,
     /// The send window: how many bytes may be sent beyond the offset that the replica has applied.
     window: u64,
+    /// The window keeps its size until the replica has applied the stream up to this offset.
+    wide_until: ReplOffset,
+    /// The end offset of the log at the last call of `fit_window`.
+    log_end_fitted: ReplOffset,
     /// The offset that the replica has acknowledged as applied.
     pub ack_offset: ReplOffset,
     /// The offset that the replica has acknowledged as fsynced to its AOF.
@@ -181,6 +185,8 @@ impl Replica {
             joined_at: ReplOffset::ZERO,
             read_back: ReadBack::default(),
             window: UNAPPLIED_MAX,
+            wide_until: ReplOffset::ZERO,
+            log_end_fitted: ReplOffset::MAX,
             ack_offset: ReplOffset::ZERO,
             fsynced_offset: ReplOffset::ZERO,
             ack_at: now,
@@ -356,15 +362,31 @@ impl Replica {
         }
     }
 
+    /// Widens the send window if the bytes that were logged since the last call may be one long command or transaction.
+    /// The replica cannot acknowledge any part of that before it has received the end.
+    #[inline]
+    pub fn fit_window(&mut self, log_end: ReplOffset) {
+        let logged = log_end.bytes_since(self.log_end_fitted);
+        self.log_end_fitted = log_end;
+        // The other half of the window is for earlier commands that the replica has not acknowledged yet.
+        if logged > UNAPPLIED_MAX / 2 {
+            self.window = self.window.max(logged + UNAPPLIED_MAX);
+            self.wide_until = log_end;
+        }
+    }
+
     /// Records that the replica has applied the stream up to this offset. It also adjusts the send window. `asks` is
     /// whether this server regularly requests acknowledgements.
     pub fn acknowledge(&mut self, offset: ReplOffset, asks: bool) {
         // A replica cannot have applied more than it was sent.
         let offset = offset.min(self.cursor);
         if offset > self.ack_offset {
-            self.window = UNAPPLIED_MAX;
+            if offset >= self.wide_until {
+                self.window = UNAPPLIED_MAX;
+            }
         } else if self.cursor >= self.window_end(asks) {
-            // Double the window: the replica is waiting for the end of a command or transaction that exceeds it.
+            // Double the window: the replica is waiting for the end of a command or transaction that exceeds it,
+            // and that was logged before the replica connected.
             self.window = self.window.saturating_mul(2);
         }
         self.ack_offset = self.ack_offset.max(offset);

@@ -376,6 +376,7 @@ pub fn wake_replicas(server: &mut Server) {
     // window.
     let is_master = server.replication.master.is_none();
     for (client, replica) in server.replication.replicas.iter_mut() {
+        replica.fit_window(end);
         let has_more = match replica.stage {
             Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(is_master)),
             Stage::Snapshot(_) => true,
