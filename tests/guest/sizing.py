@@ -25,6 +25,7 @@ LAG_BYTES_MAX = 8 * MB
 EXCESS_BYTES_MAX = 2 * MB
 POLL_SECONDS = 0.1
 STALL_SECONDS = 15
+SHIFT_SETTINGS = {"maxmemory-eviction-tenacity": 100, "active-defrag-cycle-max": 75, "active-defrag-cycle-min": 75}
 
 
 class Sizing(unittest.TestCase):
@@ -129,8 +130,10 @@ class Shard:
             self.write_in_bulk(2 * MB)
 
     def shift(self, batches: Batches) -> None:
-        """Replaces the contents of the cache, with the setting that docs/operations/sizing.md advises for that."""
-        self.master.client.call("CONFIG", "SET", "maxmemory-eviction-tenacity", 100)
+        """Replaces the contents of the cache, with the settings that docs/operations/sizing.md advises for that."""
+        for node in self.master, self.replica:
+            for directive, value in SHIFT_SETTINGS.items():
+                node.client.call("CONFIG", "SET", directive, value)
         self.batches = batches
         self.write_in_bulk(MAXMEMORY_BYTES * 5 // 4)
 
