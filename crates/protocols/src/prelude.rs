@@ -88,6 +88,7 @@ russet_core::workspace_methods! {
         fn blocking_features(self: &Self, log: &Log) -> FeatureSet;
         fn missing_features(self: &Self) -> Option<FeatureSet>;
         fn set_missing_features(self: &mut Self, missing: Option<FeatureSet>);
+        fn fit_window(self: &mut Self, log_end: ReplOffset);
         fn compression(self: &Self) -> Option<&Sender>;
         fn compression_mut(self: &mut Self) -> Option<&mut Sender>;
         fn enable_compression(self: &mut Self);

@@ -364,9 +364,8 @@ impl Replica {
 
     /// Widens the send window if the bytes that were logged since the last call may be one long command or transaction.
     /// The replica cannot acknowledge any part of that before it has received the end.
-    #[doc(hidden)]
     #[inline]
-    pub fn fit_window(&mut self, log_end: ReplOffset) {
+    pub(crate) fn fit_window(&mut self, log_end: ReplOffset) {
         let logged = log_end.bytes_since(self.log_end_fitted);
         self.log_end_fitted = log_end;
         // The other half of the window is for earlier commands that the replica has not acknowledged yet.
