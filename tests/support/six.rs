@@ -87,6 +87,7 @@ impl Six {
     /// Lets a replica take over from its master, which becomes its replica.
     pub fn take_over(&mut self, replica: usize, master: usize) {
         self.until_all_know(replica, master);
+        self.until_linked(replica, master);
         self.ask::<()>(replica, "CLUSTER FAILOVER");
         let mut asked_at = Instant::now();
         let what = format!("node {replica} takes over from node {master}");
@@ -99,6 +100,17 @@ impl Six {
             six.is_master(replica) && six.is_replica_in_step(master)
         });
         self.until_all_know(master, replica);
+    }
+
+    /// Waits until a replica's bus link to its master is up. After a restart, replication can resume before that.
+    fn until_linked(&mut self, replica: usize, master: usize) {
+        let master: String = self.ask(master, "CLUSTER MYID");
+        self.until("the replica reaches its master on the bus", |six| {
+            let nodes: String = six.ask(replica, "CLUSTER NODES");
+            let line = nodes.lines().find(|line| line.starts_with(&master)).unwrap_or_default();
+            let words: Vec<&str> = line.split([' ', ',']).collect();
+            words.contains(&"connected") && !words.contains(&"fail")
+        });
     }
 
     /// Waits until each node that knows this replica also knows its master, because masters vote only for replicas.
