@@ -312,6 +312,10 @@ fn a_repair_refuses_harmful_moves() {
         ),
     ] {
         lab.call::<()>(node, change);
+        if change.contains("sync-replication yes") {
+            // The plan ignores a replica until it has joined its shard's new in-sync set.
+            wait_until(|| lab.call::<String>(1, "INFO").contains("sync_replication_member:1"));
+        }
         lab.fails(REPAIR, cause);
         lab.call::<()>(node, undo);
         assert_eq!(layout(&lab), "aa bc ca");
