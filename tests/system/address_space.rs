@@ -1,5 +1,6 @@
 //! Requests that need much memory, under `ulimit -v` and `ulimit -d`.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::client::{Conn, Reply};
@@ -25,6 +26,8 @@ impl Limited {
         let server = Server::start(RUSSET, &[]);
         let mut conn = Conn::to(&server);
         let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
+        // A thread that starts late maps its stack and a heap of 64 MB, which must not come out of `free_bytes`.
+        wait_until("all threads of the server have started", || all_threads_sleep(pid));
         let limited = Limited { _server: server, conn, pid, field };
         let options = [format!("--pid={pid}"), format!("--{option}={}", limited.mapped_bytes() + free_bytes)];
         assert!(Command::new("prlimit").args(options).status().expect("prlimit, from util-linux").success());
@@ -40,6 +43,19 @@ impl Limited {
     fn ask_bytes(&mut self, argv: &[&[u8]]) -> Reply {
         self.conn.pipeline(&[argv.iter().map(|word| word.to_vec()).collect()]).remove(0)
     }
+}
+
+/// Whether every thread sleeps, and none appeared while they were examined.
+fn all_threads_sleep(pid: u64) -> bool {
+    let list_threads = || -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the server runs");
+        entries.flatten().map(|entry| entry.path()).collect()
+    };
+    let sleeps = |thread: &PathBuf| {
+        std::fs::read_to_string(thread.join("status")).is_ok_and(|status| status.contains("State:\tS"))
+    };
+    let threads = list_threads();
+    threads.iter().all(sleeps) && threads == list_threads()
 }
 
 #[test]
