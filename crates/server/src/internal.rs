@@ -17,6 +17,7 @@ pub use crate::service::cluster::failback::{RESTORE_CLIENT_NAME, failback_facts}
 pub use crate::service::progress::log_progress;
 pub use crate::service::replication::master::output::skip_turn;
 pub use crate::service::replication::replica::expire::{expire_own_keys, has_own_expired_keys};
+pub use crate::service::slot_migration::leftovers::{end_leftovers_in, is_trimming};
 
 /// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
 /// otherwise exhaust the container's memory. `sent_before` is `total_net_output_bytes` before this turn's writes.

@@ -1205,6 +1205,53 @@ fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
     }
 }
 
+/// A master that has begun to trim 5,000 keys of slot 3300, and one key of slot 15495. The trim takes many turns.
+fn trimming_member() -> TestNode {
+    let mut node = member("master - 0 0 1 connected 0-99", "master - 0 0 2 connected 100-16383");
+    for (tag, count) in [("b", 5000), ("a", 1)] {
+        let slot = russet::base::slot::Slot::of_key(tag.as_bytes());
+        node.ask(&format!("CLUSTER SETSLOT {slot} IMPORTING {B}"));
+        for key in 0..count {
+            node.ask("ASKING");
+            assert_eq!(node.ask(&format!("SET {{{tag}}}{key} v")), "OK");
+        }
+        node.ask(&format!("CLUSTER SETSLOT {slot} STABLE"));
+        node.node.server.slot_moves.leftovers.insert(slot);
+    }
+    node.node.server.slot_moves.has_leftovers = true;
+    node.host.tick_us.set(100);
+    node
+}
+
+#[test]
+fn an_import_waits_for_the_trim_of_its_own_slots_without_blocking_the_node() {
+    let establish = |slot| format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {B} NAME {C} SLOTSRANGE {slot} {slot}\r\n");
+    let mut node = trimming_member();
+    node.send("source", establish(3300).as_bytes());
+    assert_eq!(node.read("source"), None);
+    assert_ne!(node.ask("CLUSTER COUNTKEYSINSLOT 3300"), "(int) 0");
+    while node.node.server.slot_moves.has_leftovers {
+        node.turn();
+    }
+    node.advance_ms(20);
+    assert_eq!(node.read("source").as_deref(), Some("OK"));
+    assert_eq!(node.node.server.slot_moves.imports.len(), 1);
+    assert_eq!(node.node.server.keyspace.total_keys(), 0);
+
+    let mut node = trimming_member();
+    node.send("source", establish(3301).as_bytes());
+    assert_eq!(node.read("source").as_deref(), Some("OK"));
+    assert!(node.node.server.slot_moves.has_leftovers);
+}
+
+#[test]
+fn a_slot_command_deletes_only_the_leftovers_of_its_own_slot() {
+    let mut node = trimming_member();
+    assert_eq!(node.ask(&format!("CLUSTER SETSLOT 15495 IMPORTING {B}")), "OK");
+    assert_eq!(node.ask("CLUSTER COUNTKEYSINSLOT 15495"), "(int) 0");
+    assert_ne!(node.ask("CLUSTER COUNTKEYSINSLOT 3300"), "(int) 0");
+}
+
 #[test]
 fn a_script_cannot_call_a_command_that_changes_the_role() {
     for request in [

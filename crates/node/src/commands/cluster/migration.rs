@@ -1,11 +1,14 @@
 //! The CLUSTER subcommands that migrate whole slots between masters: Valkey's, which are sent to the source, and
 //! Redis's, which is sent to the target.
 
+use russet_server::internal::is_trimming;
+
 use super::slots::accept_loss_of_last_slot;
 use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::resp::CommandError;
+use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::slot_migration::SlotMigration;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::slot_migration::import::Proposal;
@@ -387,6 +390,10 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
         b"ESTABLISH" => {
             let argv = import::check_pinned(cx.server.keyspace.pinned_databases(), argv)?;
             let proposal = Proposal::parse(argv)?;
+            // Deleting the slots' former keys at once would block the event loop, and buffer all their deletions.
+            if !cx.deny_blocking && is_trimming(cx.server, &proposal.slots) {
+                return Ok(retry_after_trim());
+            }
             import::establish(cx.server, cx.client, proposal, argv)?;
             cx.reply.ok();
             Ok(Outcome::Done)
@@ -407,6 +414,14 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
         }
         _ => Err(CommandError::Syntax),
     }
+}
+
+/// Runs the command again shortly. It has no timeout here, because the source closes its link after `repl-timeout`.
+fn retry_after_trim() -> Outcome {
+    const RETRY_MS: u64 = 10;
+    let mut block = Block::without_keys(0, TimeoutReply::Null);
+    block.retry_ms = Some(RETRY_MS);
+    Outcome::Block(block)
 }
 
 /// Handles a message from a Redis 8 node that imports slots from this node.

@@ -1,5 +1,7 @@
 //! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
+use russet_server::internal::end_leftovers_in;
+
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
@@ -11,7 +13,6 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::service::cluster::{repair, setslot};
-use crate::service::slot_migration::export;
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 use crate::spec::*;
@@ -463,7 +464,5 @@ pub(super) fn parse_slot_ranges(argv: &[&[u8]], name: &'static str) -> Result<Ve
 
 /// Deletes the keys left over from an earlier export of these slots, which would be mistaken for imported keys.
 fn complete_trim(cx: &mut ServerContext<'_>, slots: &[Slot]) {
-    if slots.iter().any(|&slot| cx.server.slot_moves.leftovers.has(slot)) {
-        export::end_leftovers(cx.server);
-    }
+    end_leftovers_in(cx.server, &slots.iter().copied().collect());
 }

@@ -213,10 +213,7 @@ pub fn establish(
     if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
         return Err(CommandError::err("The migration was canceled on the target"));
     }
-    // Keys left over from an earlier export of these slots would be mistaken for imported keys.
-    if proposal.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
-        leftovers::end_leftovers(server);
-    }
+    leftovers::end_leftovers_in(server, &proposal.slots);
     // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);
     begin(&mut MigrationContext::of(server), proposal, Some(client));

@@ -37,9 +37,20 @@ pub(super) fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
     }
 }
 
-/// Deletes keys in slots that other nodes own, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
-/// A complete deletion does not wait until this node's role is certain. A fenced master never deletes keys.
+/// Whether a trim that is making progress has yet to finish any of `slots`.
+pub fn is_trimming(server: &Server, slots: &SlotSet) -> bool {
+    may_delete(server) && slots.iter().any(|slot| server.slot_moves.leftovers.has(slot))
+}
+
+/// Deletes keys in slots that other nodes own, for up to `budget_us`.
 pub(super) fn delete_leftovers(server: &mut Server, budget_us: u64) {
+    let slots = server.slot_moves.leftovers.clone();
+    delete_in(server, &slots, budget_us);
+}
+
+/// Deletes the leftovers in `slots`, for up to `budget_us`. `u64::MAX` requests the deletion of all of them.
+/// A complete deletion does not wait until this node's role is certain. A fenced master never deletes keys.
+fn delete_in(server: &mut Server, slots: &SlotSet, budget_us: u64) {
     if server.is_replica() {
         // A replica deletes no leftover keys itself, because its master propagates the deletions.
         server.slot_moves.leftovers = SlotSet::default();
@@ -59,7 +70,7 @@ pub(super) fn delete_leftovers(server: &mut Server, budget_us: u64) {
     let until = server.host.mono_us().saturating_add(budget_us);
     // A slot transfer may need the keys of slots that the cluster bus still assigns to another node.
     server.slot_moves.leftovers = server.slot_moves.leftovers.without(&slot_transfer::protected_slots(server));
-    let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
+    let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().filter(|&slot| slots.has(slot)).collect();
     for slot in leftovers {
         loop {
             let deleted = server.keyspace.flush_some_of_slot(slot);
@@ -75,8 +86,10 @@ pub(super) fn delete_leftovers(server: &mut Server, budget_us: u64) {
         }
         server.slot_moves.leftovers.remove(slot);
     }
-    server.slot_moves.has_leftovers = false;
-    server.slot_moves.trim.completed += 1;
+    if server.slot_moves.leftovers.is_empty() {
+        server.slot_moves.has_leftovers = false;
+        server.slot_moves.trim.completed += 1;
+    }
 }
 
 /// Whether this master may yet turn out to be a replica: it is loading or fenced, or the cluster has not confirmed its
@@ -107,8 +120,16 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
     }
 }
 
-/// Deletes all remaining leftover keys immediately, because their slots may be migrated back. A fenced master deletes
-/// nothing, and keys that a slot transfer may need are kept.
+/// Deletes the leftovers in `slots` immediately, because they would be mistaken for imported keys. A fenced master
+/// deletes nothing, and keys that a slot transfer may need are kept.
+pub fn end_leftovers_in(server: &mut Server, slots: &SlotSet) {
+    if slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
+        delete_in(server, slots, u64::MAX);
+    }
+}
+
+/// Deletes all remaining leftover keys immediately. A fenced master deletes nothing, and keys that a slot transfer may
+/// need are kept.
 pub fn end_leftovers(server: &mut Server) {
     if server.slot_moves.has_leftovers {
         delete_leftovers(server, u64::MAX);

@@ -60,10 +60,7 @@ fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
 
 /// Starts an attempt with a Redis 8 source. This node drives that protocol, so the import begins at once.
 fn ask_redis_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
-    // Keys left over from an earlier export of these slots would be mistaken for imported keys.
-    if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
-        leftovers::end_leftovers(server);
-    }
+    leftovers::end_leftovers_in(server, &about.slots);
     // Handle earlier flushes now, so that they do not abort the new import.
     export::follow_flushes(server);
     let cx = &mut MigrationContext::of(server);
