@@ -115,6 +115,25 @@ fn node_with_free_memory(free_mb: usize, lines: &[(&str, &str)]) -> TestNode {
     node
 }
 
+#[test]
+fn writers_wait_for_a_purge_that_leaves_the_event_loop_free() {
+    let mut node = node_with_free_memory(20, &[]);
+    node.host.unused_page_bytes.set(16 * MB);
+    *node.host.clock_us.borrow_mut() += 200_000;
+    node.node.server.memory.probe.above = 0;
+    node.node.begin_turn(node.now());
+    node.end_turn();
+    let purge = node.node.take_garbage();
+    assert_eq!(purge.len(), 1);
+    node.host.unused_page_bytes.set(0);
+
+    node.send("writer", &set("key", 10));
+    assert_eq!(node.read("writer"), None);
+    assert_eq!(node.ask("GET key"), "(nil)");
+    drop(purge);
+    assert_eq!(await_reply(&mut node, "writer"), "OK");
+}
+
 /// Sends the start of an upload of 3 MB. Returns its rest.
 fn begin_upload(node: &mut TestNode, client: &str) -> Vec<u8> {
     let mut request = set(client, 3 * MB);
@@ -298,6 +317,25 @@ fn a_replica_holds_its_stream_back_for_defragmentation_but_only_briefly() {
     let mut node = fragmented_replica(&[("activedefrag", "no")]);
     receive(&mut node, &set("new", 10));
     assert_eq!(node.ask("EXISTS new"), "(int) 1");
+}
+
+#[test]
+fn a_replica_holds_its_stream_back_for_a_snapshot_only_near_its_limit() {
+    for (limit, is_held) in [("64mb", true), ("1gb", false)] {
+        let mut node = fragmented_replica(&[("activedefrag", "no"), ("working-memory", "4mb")]);
+        node.ask(&format!("CONFIG SET process-memory-limit {limit}"));
+        node.host.holds_jobs.set(true);
+        assert_eq!(node.ask("BGSAVE"), "Background saving started");
+        let backlog = node.node.server.keyspace.ledger().charge_to(Account::Snapshots.into(), 4 * MB - 1000);
+        node.turn();
+        receive(&mut node, &set("new", 10));
+        assert_eq!(node.ask("EXISTS new") == "(int) 0", is_held, "{limit}");
+        drop(backlog);
+        node.host.holds_jobs.set(false);
+        node.finish_snapshot();
+        node.turn();
+        assert_eq!(node.ask("EXISTS new"), "(int) 1", "{limit}");
+    }
 }
 
 #[test]

@@ -216,7 +216,7 @@ impl TestNode {
         }
     }
 
-    fn end_turn(&mut self) {
+    pub fn end_turn(&mut self) {
         // The turn's output and actions are handled once the node is idle.
         let mut turn = Turn::default();
         while turn.next(&mut self.node).is_some() {}

@@ -54,6 +54,8 @@ pub struct TestHost {
     pub resident_overhead: Rc<Cell<Option<usize>>>,
     /// The part of `resident_overhead` that is reported as gaps in pages.
     pub gap_bytes: Rc<Cell<usize>>,
+    /// The allocator's pages that hold no allocation.
+    pub unused_page_bytes: Rc<Cell<usize>>,
     pub socket_bytes: Rc<Cell<usize>>,
     /// What the next job calls to yield its CPU.
     pub next_breathe: Rc<RefCell<Option<Breathe>>>,
@@ -100,7 +102,7 @@ impl Host for TestHost {
     }
 
     fn allocator_slack(&mut self) -> Slack {
-        Slack::new(self.gap_bytes.get(), 0)
+        Slack::new(self.gap_bytes.get(), self.unused_page_bytes.get())
     }
 
     fn socket_memory(&mut self, _limit: usize) -> usize {

@@ -84,6 +84,8 @@ pub struct Memory {
     pub(crate) has_eviction_debt: bool,
     pub(crate) paid_defrag: PaidDefrag,
     pub(crate) uploads: Uploads,
+    /// A purge on the lazy-free thread holds a clone of this until it ends.
+    pub(crate) purge_token: Arc<()>,
     /// Do writers wait for eviction or for pages? Only `service::memory` ends the wait, so that it can resume the
     /// delayed writers before any later write executes.
     pub(crate) awaits_room: bool,
@@ -170,6 +172,11 @@ pub struct Budget {
 }
 
 impl Memory {
+    /// Has the lazy-free thread yet to finish a purge?
+    pub(crate) fn is_purging(&self) -> bool {
+        Arc::strong_count(&self.purge_token) > 1
+    }
+
     /// Do any writers have to wait, for room or for a backlog?
     #[inline]
     pub fn delays_writers(&self) -> bool {
@@ -340,9 +347,9 @@ impl Server {
         thread_allocated_bytes() + self.stats.total_net_input_bytes
     }
 
-    /// Is the lazy-free thread about to free enough memory to be worth a wait?
+    /// Is the lazy-free thread about to free or purge enough memory to be worth a wait?
     pub(crate) fn is_freeing_much(&self) -> bool {
-        self.keyspace.ledger().bytes_of(Account::LazyFree) >= AWAITED_FREEING_MIN
+        self.memory.is_purging() || self.keyspace.ledger().bytes_of(Account::LazyFree) >= AWAITED_FREEING_MIN
     }
 
     /// Must writers and a master's stream wait for defragmentation or lazy freeing to return pages?

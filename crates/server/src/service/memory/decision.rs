@@ -5,11 +5,11 @@
 //!   |------------|------------|------------|      the margin is `limit - high`; each step is half of it
 //! ```
 //! From one margin below `target`, the process is *near* its limit, and writers pay for defragmentation
-//! (`server::paid_defrag`). Above `target` the allocator's unused pages are purged, and writers wait for lazy freeing.
-//! Above `high`, unsent replies are spilled to a file. Once those waits can gain nothing more, cursors and paused clients
-//! that do not read are closed, and then the data are capped: evicted if the policy allows, and otherwise kept from
-//! growing. If the process still grows above `critical`, the clients that hold the most memory are closed. Lagging
-//! replicas, slot migrations and the snapshot are aborted last.
+//! (`server::paid_defrag`). Above `target`, the lazy-free thread purges the allocator's unused pages, and writers wait
+//! for that thread. Above `high`, the event loop purges them itself, and spills unsent replies to a file. Once those
+//! waits can gain nothing more, cursors and paused clients that do not read are closed, and then the data are capped:
+//! evicted if the policy allows, and otherwise kept from growing. If the process still grows above `critical`, the
+//! clients that hold the most memory are closed. Lagging replicas, slot migrations and the snapshot are aborted last.
 //!
 //! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap falls only
 //! when the resident memory grows, and nothing waits for the resident size to fall.
@@ -26,7 +26,7 @@ const MARGIN_MIN: usize = 4 << 20;
 const MARGIN_MAX: usize = 512 << 20;
 /// Even `MARGIN_MIN` takes at most `1 / TINY_LIMIT_DIVISOR` of the limit.
 const TINY_LIMIT_DIVISOR: usize = 2;
-/// The shortest interval between two purges below `high`.
+/// The shortest interval between two purges that are not urgent.
 const PURGE_US: u64 = 100_000;
 /// Cursors and client backlogs that hold fewer bytes than this are not closed to free memory.
 pub(super) const RELEASED_MIN: usize = 2 << 20;
@@ -79,12 +79,11 @@ pub(super) struct Reading {
 /// The steps of one probe, cheapest first. A purge or a spill changes the reading, so the probe then decides again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Decision {
-    /// Purge the allocator's unused pages, if they take at least this many bytes.
+    /// Purge the allocator's unused pages, if they take at least this many bytes. The next steps depend on the result.
     pub(super) purge_min: Option<usize>,
     /// Spill this many bytes of unsent replies.
     pub(super) spill_bytes: usize,
-    /// Like `purge_min`, on another thread: the process is beyond `maxmemory` plus `working-memory`, and the allocator
-    /// would keep the pages for ten seconds.
+    /// Like `purge_min`, on another thread, because a purge takes tens of milliseconds.
     pub(super) background_purge_min: Option<usize>,
     pub(super) response: Response,
     pub(super) level: Level,
@@ -150,14 +149,11 @@ struct Marks {
 }
 
 pub(super) fn decide(reading: &Reading) -> Decision {
-    let &Reading { limit, resident, allocated, unfinished, data_limit, allowance, .. } = reading;
+    let &Reading { limit, resident, allocated, unfinished, allowance, .. } = reading;
     let marks = Marks::of(limit);
     let Marks { margin, target, high, critical } = marks;
-    let is_purge_due = reading.since_purge_us >= PURGE_US;
-    let expected = resident + REQUEST_COPIES * unfinished;
-    let purges = expected > target && (is_purge_due || expected > reading.relieved.clamp(high, critical));
+    let purges_above = if reading.is_purge_due() { high } else { reading.relieved.clamp(high, critical) };
     let with_copies = reading.with_copies();
-    let is_beyond_budget = data_limit > 0 && resident - reading.sockets > data_limit.saturating_add(allowance);
     let step = margin.min(allowance) / STEP_DIVISOR;
 
     let (response, relieved) = if !marks.is_near(with_copies) {
@@ -172,9 +168,9 @@ pub(super) fn decide(reading: &Reading) -> Decision {
         (Response::Relieve(relief), if relief.growth > 0 { resident } else { reading.relieved })
     };
     Decision {
-        purge_min: purges.then_some(margin / STEP_DIVISOR),
+        purge_min: (reading.at_next_probe() > purges_above).then_some(margin / STEP_DIVISOR),
         spill_bytes: if with_copies > high { with_copies - high + (high - target).min(SPILL_STEP_MAX) } else { 0 },
-        background_purge_min: (is_beyond_budget && is_purge_due).then_some(allowance / BACKGROUND_PURGE_DIVISOR),
+        background_purge_min: background_purge_min(reading, &marks),
         response,
         level: match relieved {
             0 => Level::Low,
@@ -221,6 +217,20 @@ pub(super) fn pages(reading: &Reading, measure: impl FnOnce() -> Slack) -> Optio
     })
 }
 
+fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
+    let &Reading { resident, sockets, data_limit, allowance, .. } = reading;
+    let step = marks.margin / STEP_DIVISOR;
+    let expected = reading.at_next_probe();
+    // The last step below `high` is the last chance to spare the event loop the purge.
+    let purges_above = if reading.is_purge_due() { marks.target } else { marks.high - step };
+    if expected > purges_above && expected <= marks.high {
+        return Some(step);
+    }
+    // The allocator itself would keep the pages for ten seconds.
+    let is_beyond_budget = data_limit > 0 && resident - sockets > data_limit.saturating_add(allowance);
+    (is_beyond_budget && reading.is_purge_due()).then_some(allowance / BACKGROUND_PURGE_DIVISOR)
+}
+
 fn relief(reading: &Reading, marks: &Marks) -> Relief {
     let &Reading { resident, relieved, .. } = reading;
     let was_relieved = relieved > marks.high;
@@ -258,6 +268,15 @@ pub(super) fn lowered_cap(reading: &Reading, growth: usize, excess: usize, holdi
 }
 
 impl Reading {
+    fn is_purge_due(&self) -> bool {
+        self.since_purge_us >= PURGE_US
+    }
+
+    /// The resident memory that the unfinished requests can cause before the next probe.
+    fn at_next_probe(&self) -> usize {
+        self.resident + REQUEST_COPIES * self.unfinished
+    }
+
     /// The resident memory once the unfinished requests have been copied for the replicas or the AOF.
     fn with_copies(&self) -> usize {
         self.resident + if self.is_propagating { self.unfinished } else { 0 }
@@ -380,15 +399,15 @@ mod tests {
         let just_purged = |reading| Reading { since_purge_us: PURGE_US - 1, ..reading };
         let receiving = |mb: usize, is_propagating| Reading { unfinished: mb * MB, is_propagating, ..at(900, 0) };
         let table = [
-            // The reading; whether it purges; the spilled and the allocatable MB.
-            (at(928, 0), false, 0, 832),
-            (at(929, 0), true, 0, 831),
+            // The reading; whether the event loop purges; the spilled and the allocatable MB.
+            (at(960, 0), false, 0, 800),
+            (at(970, 970), true, 18, 790),
             (just_purged(at(960, 0)), false, 0, 800),
             (just_purged(at(961, 0)), true, 9, 799),
             (just_purged(at(970, 970)), false, 18, 790),
             (just_purged(at(993, 1000)), true, 41, 767),
-            (receiving(14, true), false, 0, 846),
-            (receiving(15, false), true, 0, 860),
+            (receiving(30, true), false, 0, 830),
+            (receiving(31, false), true, 0, 860),
             (receiving(61, false), true, 0, 860),
             (receiving(61, true), true, 9, 799),
         ];
@@ -400,7 +419,23 @@ mod tests {
     }
 
     #[test]
-    fn unused_pages_are_purged_in_the_background_only_beyond_the_budget() {
+    fn unused_pages_are_purged_in_the_background_between_the_target_and_the_margin() {
+        let just_purged = |resident_mb| Reading { since_purge_us: PURGE_US - 1, ..at(resident_mb, 0) };
+        let table = [
+            (at(928, 0), false),
+            (at(929, 0), true),
+            (Reading { unfinished: 15 * MB, ..at(900, 0) }, true),
+            (just_purged(952), false),
+            (just_purged(953), true),
+            (at(961, 0), false),
+        ];
+        for (reading, purges) in table {
+            assert_eq!(decide(&reading).background_purge_min, purges.then_some(8 * MB), "{reading:?}");
+        }
+    }
+
+    #[test]
+    fn far_from_the_limit_unused_pages_are_purged_only_beyond_the_budget() {
         let cache = |resident_mb| Reading { data_limit: 500 * MB, ..at(resident_mb, 0) };
         let table = [
             (at(800, 0), false),

@@ -1,6 +1,8 @@
 //! Keeps the process below the limit of its container or machine, where the kernel would kill it. A *probe* takes a
 //! `Reading`, executes what `decision` returns for it, and publishes the `Pressure`.
 
+use std::sync::Arc;
+
 use super::decision::{self, Decision, Holdings, RELEASED_MIN, Reading, Response, decide};
 use super::{accumulation, relief, reply_spill, uploads};
 use crate::base::account::Account;
@@ -21,7 +23,10 @@ const LIMIT_READ_US: u64 = 5_000_000;
 const SOCKET_READ_US: u64 = 2000;
 
 /// Purges the allocator's unused pages on the thread that drops it.
-struct BackgroundPurge;
+struct BackgroundPurge {
+    /// A clone of `Memory::purge_token`.
+    _token: Arc<()>,
+}
 
 /// Reads the host's limit again, if that is due. Returns whether it has changed.
 pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime) -> bool {
@@ -42,8 +47,7 @@ pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime
 /// Compares the resident memory with the limit, and responds.
 pub(super) fn probe(server: &mut Server) {
     let Some(mut reading) = read(server) else { return };
-    let has_unused_pages = |bytes_min: Option<usize>| bytes_min.is_some_and(|bytes| alloc::dirty_bytes() >= bytes);
-    if has_unused_pages(decide(&reading).purge_min) {
+    if decide(&reading).purge_min.is_some_and(|bytes| alloc::dirty_bytes() >= bytes) {
         purge(&mut reading, &mut *server.host);
         server.memory.probe.purged_at = server.now.mono;
         reading.since_purge_us = 0;
@@ -54,9 +58,8 @@ pub(super) fn probe(server: &mut Server) {
         purge(&mut reading, &mut *server.host);
     }
     let decision = decide(&reading);
-    if has_unused_pages(decision.background_purge_min) {
-        server.memory.probe.purged_at = server.now.mono;
-        server.keyspace.garbage.push_other(BackgroundPurge, 0);
+    if let Some(bytes_min) = decision.background_purge_min {
+        purge_in_background(server, bytes_min);
     }
     publish(server, &reading, &decision);
     match decision.response {
@@ -130,6 +133,17 @@ fn follow_gaps(server: &mut Server, reading: &mut Reading) {
         defrag::begin_paid_pass(server, pages);
         reading.is_defragmenting = true;
     }
+}
+
+/// Queues a purge for the lazy-free thread, if the unused pages take at least `bytes_min`.
+fn purge_in_background(server: &mut Server, bytes_min: usize) {
+    // Writers may wait for this purge, so the measurement must be the host's, which a seed replays.
+    if server.memory.is_purging() || server.host.allocator_slack().unused_bytes < bytes_min {
+        return;
+    }
+    server.memory.probe.purged_at = server.now.mono;
+    let purge = BackgroundPurge { _token: server.memory.purge_token.clone() };
+    server.keyspace.garbage.push_other(purge, 0);
 }
 
 /// Returns the allocator's unused pages to the kernel, and measures again.

@@ -1,6 +1,7 @@
-//! Holds back the master's stream while defragmentation or lazy freeing is behind (`Server::awaits_pages`). The
-//! unapplied commands are not acknowledged, so the master keeps the rest of its stream.
+//! Holds back the master's stream near the process's limit, while defragmentation, lazy freeing or a snapshot is behind.
+//! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
+use crate::base::account::Account;
 use crate::prelude::*;
 use crate::server::ext::StreamHold;
 use crate::server::{ClientIndex, Server};
@@ -13,7 +14,7 @@ const TIMEOUT_DIVISOR: u64 = 8;
 
 /// Decides whether the stream's `buffered_bytes` must wait in this turn.
 pub(super) fn holds_stream(server: &mut Server, buffered_bytes: usize) -> bool {
-    if !server.awaits_pages() || is_master_being_replaced(server) {
+    if !awaits_memory(server) || is_master_being_replaced(server) {
         return false;
     }
     let now = server.now.mono;
@@ -28,7 +29,8 @@ pub(super) fn holds_stream(server: &mut Server, buffered_bytes: usize) -> bool {
 /// Will the next turn probably hold the stream back too? The event loop polls while writers wait.
 pub(super) fn is_holding(server: &Server) -> bool {
     let is_within_hold = server.ext().stream_hold.is_some_and(|hold| server.now.mono < hold.until);
-    is_within_hold && server.memory.awaits_room && !is_master_being_replaced(server)
+    let is_waiting = server.memory.awaits_room || awaits_snapshot(server);
+    is_within_hold && is_waiting && !is_master_being_replaced(server)
 }
 
 /// Notes that bytes of the stream were applied. The next hold can begin once all bytes of the last one have been.
@@ -42,7 +44,7 @@ pub(super) fn note_applied(hold: &mut Option<StreamHold>, applied_bytes: usize) 
 
 /// May the stream's buffer have commands that were held back?
 pub(super) fn may_have_held(server: &Server) -> bool {
-    server.awaits_pages() || server.ext().has_held_commands
+    awaits_memory(server) || server.ext().has_held_commands
 }
 
 /// May a client's next request, with the command `name`, promote this replica?
@@ -56,6 +58,15 @@ pub(super) fn may_promote(server: &Server, index: ClientIndex, name: &[u8]) -> b
         }
         None => is_promoting(name),
     }
+}
+
+fn awaits_memory(server: &Server) -> bool {
+    server.awaits_pages() || awaits_snapshot(server)
+}
+
+/// Is a snapshot at its budget, while the process lacks the memory for more copies of changed keys?
+fn awaits_snapshot(server: &Server) -> bool {
+    server.memory.pressure.is_above_target && server.memory.delays_for(Account::Snapshots)
 }
 
 /// May this replica be promoted soon, so that it needs all of its master's writes?
