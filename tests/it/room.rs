@@ -130,8 +130,14 @@ fn writers_wait_for_a_purge_that_leaves_the_event_loop_free() {
     node.send("writer", &set("key", 10));
     assert_eq!(node.read("writer"), None);
     assert_eq!(node.ask("GET key"), "(nil)");
+
+    // Another purge is due as soon as this one ends.
+    node.host.unused_page_bytes.set(16 * MB);
+    *node.host.clock_us.borrow_mut() += 200_000;
+    node.node.server.memory.probe.above = 0;
     drop(purge);
-    assert_eq!(await_reply(&mut node, "writer"), "OK");
+    node.turn();
+    assert_eq!(node.read("writer").as_deref(), Some("OK"));
 }
 
 /// Sends the start of an upload of 3 MB. Returns its rest.

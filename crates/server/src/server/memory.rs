@@ -7,8 +7,8 @@
 //! *Working memory* is everything but the data, such as buffers and the copies of a snapshot. An `Account` is one kind
 //! of it. `Pressure::headroom_beside(n)` is how much the process can safely allocate in addition to `n` bytes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use russet_core::internal::{Spill, thread_allocated_bytes};
 
@@ -84,8 +84,9 @@ pub struct Memory {
     pub(crate) has_eviction_debt: bool,
     pub(crate) paid_defrag: PaidDefrag,
     pub(crate) uploads: Uploads,
-    /// A purge on the lazy-free thread holds a clone of this until it ends.
-    pub(crate) purge_token: Arc<()>,
+    /// Refers to the token of a purge on the lazy-free thread, until `service::memory::room` sees that it has ended.
+    /// Writers therefore get a turn between two purges.
+    pub(crate) purge: Option<Weak<()>>,
     /// Do writers wait for eviction or for pages? Only `service::memory` ends the wait, so that it can resume the
     /// delayed writers before any later write executes.
     pub(crate) awaits_room: bool,
@@ -172,11 +173,6 @@ pub struct Budget {
 }
 
 impl Memory {
-    /// Has the lazy-free thread yet to finish a purge?
-    pub(crate) fn is_purging(&self) -> bool {
-        Arc::strong_count(&self.purge_token) > 1
-    }
-
     /// Do any writers have to wait, for room or for a backlog?
     #[inline]
     pub fn delays_writers(&self) -> bool {
@@ -349,7 +345,7 @@ impl Server {
 
     /// Is the lazy-free thread about to free or purge enough memory to be worth a wait?
     pub(crate) fn is_freeing_much(&self) -> bool {
-        self.memory.is_purging() || self.keyspace.ledger().bytes_of(Account::LazyFree) >= AWAITED_FREEING_MIN
+        self.memory.purge.is_some() || self.keyspace.ledger().bytes_of(Account::LazyFree) >= AWAITED_FREEING_MIN
     }
 
     /// Must writers and a master's stream wait for defragmentation or lazy freeing to return pages?

@@ -31,6 +31,7 @@ pub fn is_due(server: &Server) -> bool {
         || !server.slot_moves.exports.is_empty()
         || server.memory.delays_writers()
         || server.memory.paid_defrag.is_running()
+        || server.memory.purge.is_some()
         || uploads::may_admit(server)
         || server.keyspace.garbage.retention.has_strings()
         || is_probe_due(server)

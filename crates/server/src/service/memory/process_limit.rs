@@ -24,7 +24,7 @@ const SOCKET_READ_US: u64 = 2000;
 
 /// Purges the allocator's unused pages on the thread that drops it.
 struct BackgroundPurge {
-    /// A clone of `Memory::purge_token`.
+    /// See `Memory::purge`.
     _token: Arc<()>,
 }
 
@@ -138,12 +138,13 @@ fn follow_gaps(server: &mut Server, reading: &mut Reading) {
 /// Queues a purge for the lazy-free thread, if the unused pages take at least `bytes_min`.
 fn purge_in_background(server: &mut Server, bytes_min: usize) {
     // Writers may wait for this purge, so the measurement must be the host's, which a seed replays.
-    if server.memory.is_purging() || server.host.allocator_slack().unused_bytes < bytes_min {
+    if server.memory.purge.is_some() || server.host.allocator_slack().unused_bytes < bytes_min {
         return;
     }
     server.memory.probe.purged_at = server.now.mono;
-    let purge = BackgroundPurge { _token: server.memory.purge_token.clone() };
-    server.keyspace.garbage.push_other(purge, 0);
+    let token = Arc::new(());
+    server.memory.purge = Some(Arc::downgrade(&token));
+    server.keyspace.garbage.push_other(BackgroundPurge { _token: token }, 0);
 }
 
 /// Returns the allocator's unused pages to the kernel, and measures again.

@@ -8,6 +8,7 @@ use crate::server::Server;
 
 /// Begins or ends the wait. The resumed writers execute later in the same turn, before any new input is read.
 pub(super) fn regulate(server: &mut Server) {
+    server.memory.purge.take_if(|token| token.strong_count() == 0);
     let lacks_room = server.memory.has_eviction_debt || server.awaits_pages();
     let has_ended = server.memory.awaits_room && !lacks_room;
     server.memory.awaits_room = lacks_room;
