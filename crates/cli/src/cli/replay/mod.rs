@@ -2,6 +2,7 @@
 //! data. It connects only to servers that it has started. Deliberately absent: any measurement of speed, and the
 //! recording's timing. Called by `subcommands`.
 
+mod batcher;
 mod choice;
 mod clients;
 mod data;
@@ -24,7 +25,6 @@ mod request;
 mod scripts;
 mod search;
 mod servers;
-mod sorter;
 mod verdict;
 mod workspace;
 
@@ -38,13 +38,13 @@ use super::output::Outcome;
 use super::signals::interruption;
 use crate::admin::Result;
 use crate::server::table::CommandTable;
+use batcher::Batcher;
 use directives::Directive;
 use link::Target;
 use player::Player;
 use recording::Recording;
 use report::Report;
 use scripts::Scripts;
-use sorter::Sorter;
 use workspace::Workspace;
 
 /// The exit code if the replay has failed, or has checked nothing.
@@ -124,9 +124,9 @@ async fn replay(arguments: &Arguments, recording: Recording, scripts: Scripts) -
 
 fn play(mut recording: Recording, scripts: Scripts, targets: Pair<Target>, report: Report) -> Result<Report> {
     let table = CommandTable::new(crate::commands::FAMILIES);
-    let mut sorter = Sorter::new(Player::connect(&table, targets, scripts, report)?);
+    let mut batcher = Batcher::new(Player::connect(&table, targets, scripts, report)?);
     while let Some(entry) = recording.next_entry()? {
-        sorter.handle(entry)?;
+        batcher.handle(entry)?;
     }
-    Ok(sorter.finish()?.referee.finish())
+    Ok(batcher.finish()?.referee.finish())
 }

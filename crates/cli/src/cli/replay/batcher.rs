@@ -19,7 +19,7 @@ const OPEN_CLIENTS_MAX: usize = 10_000;
 /// A larger transaction is sent as single commands.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
-pub(super) struct Sorter<'t> {
+pub(super) struct Batcher<'t> {
     player: Player<'t>,
     /// The clients that have sent MULTI, but no EXEC yet.
     open_clients: BTreeSet<Vec<u8>>,
@@ -36,9 +36,9 @@ struct Transaction<'t> {
     bytes: usize,
 }
 
-impl<'t> Sorter<'t> {
-    pub(super) fn new(player: Player<'t>) -> Sorter<'t> {
-        Sorter {
+impl<'t> Batcher<'t> {
+    pub(super) fn new(player: Player<'t>) -> Batcher<'t> {
+        Batcher {
             player,
             open_clients: BTreeSet::new(),
             unfinished_count: 0,
