@@ -127,10 +127,10 @@ fn a_known_script_is_executed_once_and_an_unknown_one_by_its_calls() {
 }
 
 #[test]
-fn equal_errors_of_unknown_commands_check_nothing() {
-    let site = Site::of("a NO.SUCH key\na AUTH (redacted)\na EXEC");
-    assert_eq!(totals(&site.report("", 2)), [0, 0, 3]);
-    assert!(site.text("", 2).contains("neither server has the command: NO.SUCH 1"));
+fn skipped_requests_check_nothing() {
+    let site = Site::of("a AUTH (redacted)\na EXEC");
+    assert_eq!(totals(&site.report("", 2)), [0, 0, 2]);
+    assert!(site.text("", 2).contains("logins are not replayed: AUTH 1"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `russet replay`. Unless a test names another reference, Russet is compared with itself or with a faulty copy.
 
 mod comparison;
+mod coverage;
 mod input;
 mod safety;
 mod search;

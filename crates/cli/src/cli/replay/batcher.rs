@@ -3,14 +3,18 @@
 //! MONITOR logs MULTI when it arrives, and the queued commands directly before their EXEC. Only one transaction is
 //! therefore collected at a time. If another client's line interrupts it, its client has left after MULTI, and a new
 //! client has the same address.
+//!
+//! A script's calls follow its own line. The script waits for them, because they decide whether the proxy port refuses
+//! it.
 
 use std::collections::BTreeSet;
 
 use super::player::Player;
+use super::port::{Footprint, Slots};
 use super::recording::Entry;
 use super::request::{Batch, Request};
 use super::verdict::Reason;
-use crate::admin::Result;
+use crate::admin::{Error, Result};
 use crate::spec::Flags;
 
 const SCRIPT_CLIENT: &[u8] = b"lua";
@@ -26,8 +30,25 @@ pub(super) struct Batcher<'t> {
     /// The number of MULTIs that have not been replayed.
     unfinished_count: u64,
     transaction: Option<Transaction<'t>>,
-    /// Whether the last line of a client was a script that the servers execute, so that its own calls must be skipped.
-    follows_known_script: bool,
+    script: Option<Script<'t>>,
+    run: Run,
+}
+
+/// A script whose recorded calls are being read.
+struct Script<'t> {
+    client: Vec<u8>,
+    request: Request<'t>,
+    /// Why the servers cannot execute the script. Its calls then take its place.
+    skip_reason: Option<Reason>,
+    slots: Slots,
+}
+
+/// The latest consecutive commands of one client. At an EXEC, they are its transaction, even if that was not collected.
+#[derive(Default)]
+struct Run {
+    client: Vec<u8>,
+    footprint: Footprint,
+    has_skipped_request: bool,
 }
 
 struct Transaction<'t> {
@@ -43,40 +64,68 @@ impl<'t> Batcher<'t> {
             open_clients: BTreeSet::new(),
             unfinished_count: 0,
             transaction: None,
-            follows_known_script: false,
+            script: None,
+            run: Run::default(),
         }
     }
 
     pub(super) fn handle(&mut self, Entry { line_number, line, is_too_long }: Entry) -> Result<()> {
-        let client = if line.client != SCRIPT_CLIENT {
-            self.follows_known_script = false;
-            line.client
-        } else if self.follows_known_script {
-            return Ok(());
-        } else {
-            // The calls of an unknown script take its place, also in a transaction.
-            self.transaction.as_ref().map_or(line.client, |transaction| transaction.client.clone())
-        };
-        let request = Request::new(self.player.table, line_number, line.db, line.words);
-        let result = match is_too_long {
-            true => self.skip(&request, Reason::TooLarge),
-            false => self.handle_request(client, request),
-        };
-        result.map_err(|error| error.with_hint(&format!("The replay has stopped at line {line_number}.")))
+        let mut request = Request::new(self.player.table, line_number, line.db, line.words);
+        request.is_call = line.client == SCRIPT_CLIENT;
+        let skip_reason = if is_too_long { Some(Reason::TooLarge) } else { reason_to_skip(&request) };
+        self.player.referee.note_databases(&request);
+        if request.is_call {
+            return self.handle_call(request, skip_reason).map_err(|error| stopped_at(error, line_number));
+        }
+        self.finish_script()?;
+        self.player.clients.connections.note(&line.client, &request);
+        self.extend_run(&line.client, &request);
+        self.handle_request(line.client, request, skip_reason).map_err(|error| stopped_at(error, line_number))
     }
 
     pub(super) fn finish(mut self) -> Result<Player<'t>> {
+        self.finish_script()?;
         self.abandon_transaction()?;
-        self.player.referee.report.add_unchecked("multi", Reason::IncompleteTransaction, self.unfinished_count);
+        self.player.referee.report.add_incomplete_multis(self.unfinished_count);
         Ok(self.player)
     }
 
-    fn handle_request(&mut self, client: Vec<u8>, mut request: Request<'t>) -> Result<()> {
+    fn extend_run(&mut self, client: &[u8], request: &Request<'_>) {
+        let Some(port) = self.player.referee.port else { return };
+        let is_never_queued = matches!(&*request.name, "multi" | "watch" | "discard" | "quit" | "reset");
+        if is_never_queued || self.run.client != client {
+            self.run = Run { client: client.to_vec(), ..Run::default() };
+        }
+        if !is_never_queued && request.name != "exec" {
+            port.add_to_transaction(&mut self.run.footprint, request);
+        }
+    }
+
+    fn handle_call(&mut self, call: Request<'t>, skip_reason: Option<Reason>) -> Result<()> {
+        if let Some(script) = &mut self.script {
+            if let Some(port) = self.player.referee.port
+                && script.request.refusal.is_none()
+            {
+                script.request.refusal = port.refusal_of_call(&script.request, &call, &mut script.slots);
+            }
+            if script.skip_reason.is_none() {
+                // The servers make this call themselves, unless the script takes another branch there.
+                return self.player.report_if_missing(&call).map(drop);
+            }
+        }
+        // The calls of a skipped script take its place, also in a transaction.
+        let client = self.transaction.as_ref().map_or(SCRIPT_CLIENT, |transaction| &transaction.client);
+        self.handle_request(client.to_vec(), call, skip_reason)
+    }
+
+    fn handle_request(&mut self, client: Vec<u8>, mut request: Request<'t>, skip_reason: Option<Reason>) -> Result<()> {
         if self.transaction.as_ref().is_some_and(|transaction| transaction.client != client) {
             self.abandon_transaction()?;
         }
-        if let Some(reason) = reason_to_skip(&request) {
-            return self.skip(&request, reason);
+        if let Some(reason) = skip_reason
+            && !request.is_script()
+        {
+            return self.skip(request, reason);
         }
         make_replayable(&mut request);
         match &*request.name {
@@ -96,12 +145,34 @@ impl<'t> Batcher<'t> {
             self.transaction = Some(Transaction { client: client.clone(), requests: Vec::new(), bytes: 0 });
         }
         if request.is_script() {
-            self.follows_known_script = self.player.prepare_script(&request)?;
-            if !self.follows_known_script {
-                return self.skip(&request, Reason::UnknownScript);
-            }
+            return self.begin_script(client, request, skip_reason);
         }
-        let Some(transaction) = &mut self.transaction else { return self.player.play(&client, Batch::single(request)) };
+        self.submit(&client, request)
+    }
+
+    fn begin_script(&mut self, client: Vec<u8>, request: Request<'t>, mut skip_reason: Option<Reason>) -> Result<()> {
+        self.finish_script()?;
+        if skip_reason.is_none() && !self.player.prepare_script(&request)? {
+            skip_reason = Some(Reason::UnknownScript);
+        }
+        let slots = self.player.referee.port.map_or(Slots::None, |port| port.slots(Slots::None, &request.keys()));
+        self.script = Some(Script { client, request, skip_reason, slots });
+        Ok(())
+    }
+
+    fn finish_script(&mut self) -> Result<()> {
+        let Some(Script { client, request, skip_reason, .. }) = self.script.take() else { return Ok(()) };
+        let line_number = request.line_number;
+        let result = match skip_reason {
+            Some(reason) => self.skip(request, reason),
+            None => self.submit(&client, request),
+        };
+        result.map_err(|error| stopped_at(error, line_number))
+    }
+
+    /// Sends the request, or adds it to its transaction.
+    fn submit(&mut self, client: &[u8], request: Request<'t>) -> Result<()> {
+        let Some(transaction) = &mut self.transaction else { return self.player.play(client, Batch::single(request)) };
         transaction.bytes += request.byte_count() + size_of::<Request<'_>>();
         transaction.requests.push(request);
         if transaction.bytes > TRANSACTION_BYTES_MAX {
@@ -110,8 +181,17 @@ impl<'t> Batcher<'t> {
         Ok(())
     }
 
-    fn skip(&mut self, request: &Request<'_>, reason: Reason) -> Result<()> {
-        self.player.referee.report.add_unchecked(&request.name, reason, 1);
+    fn skip(&mut self, mut request: Request<'_>, reason: Reason) -> Result<()> {
+        self.run.has_skipped_request = true;
+        if reason == Reason::TooLarge && self.player.report_if_missing(&request)? {
+            return Ok(());
+        }
+        if let Some(port) = self.player.referee.port
+            && request.refusal.is_none()
+        {
+            request.refusal = port.refusal_of_request(&request);
+        }
+        self.player.referee.report.add_skipped(&request, reason);
         Ok(())
     }
 
@@ -125,14 +205,22 @@ impl<'t> Batcher<'t> {
         Ok(())
     }
 
-    fn end_transaction(&mut self, client: Vec<u8>, end: Request<'t>) -> Result<()> {
+    fn end_transaction(&mut self, client: Vec<u8>, mut end: Request<'t>) -> Result<()> {
         if end.name == "discard" && self.transaction.is_some() {
             // Discarded commands are not logged, so these belong to another client with the same address.
             self.abandon_transaction()?;
             self.open_clients.insert(client.clone());
         }
-        if !self.open_clients.remove(&client) {
-            return self.skip(&end, Reason::IncompleteTransaction);
+        let is_complete = self.open_clients.remove(&client);
+        let run = std::mem::take(&mut self.run);
+        if let Some(port) = self.player.referee.port
+            && end.name == "exec"
+            && (!is_complete || run.has_skipped_request)
+        {
+            end.refusal = port.refusal_of_transaction(&run.footprint, self.player.clients.watched_keys(&client));
+        }
+        if !is_complete {
+            return self.skip(end, Reason::IncompleteTransaction);
         }
         self.unfinished_count -= 1;
         let requests = self.transaction.take().map(|transaction| transaction.requests).unwrap_or_default();
@@ -150,6 +238,10 @@ impl<'t> Batcher<'t> {
     }
 }
 
+fn stopped_at(error: Error, line_number: u64) -> Error {
+    error.with_hint(&format!("The replay has stopped at line {line_number}."))
+}
+
 /// The servers also deny the unsafe commands, so that no script can call them either.
 fn reason_to_skip(request: &Request<'_>) -> Option<Reason> {
     match &*request.name {
@@ -157,7 +249,7 @@ fn reason_to_skip(request: &Request<'_>) -> Option<Reason> {
         "migrate" | "script|debug" => Some(Reason::Unsafe),
         // These would suppress replies, or apply to a request of the tool itself.
         "client|reply" | "client|caching" | "asking" => Some(Reason::NextCommand),
-        name if request.has_flag(Flags::ADMIN) || name.starts_with("module") => Some(Reason::Unsafe),
+        name if request.has_flag(Flags::ADMIN) || name.starts_with("module|") => Some(Reason::Unsafe),
         _ => None,
     }
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::Pair;
+use super::connections::Connections;
 use super::link::{Link, Target};
 use super::reply::Reply;
 use super::request::Key;
 use crate::admin::Result;
+use crate::resp::Proto;
 use crate::resp::client::write_request;
 
 /// Disconnections are not logged, so at this number the client that has been idle for longest is closed. Each client has
@@ -18,7 +20,10 @@ const MARKER: &[u8] = b"russet-replay-marker";
 const CONFIRMATION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Clients {
+    pub(super) connections: Connections,
     targets: Pair<Target>,
+    /// The protocol of the connections that began before the recording.
+    earlier_protocol: Proto,
     by_address: BTreeMap<Vec<u8>, Client>,
     use_count: u64,
 }
@@ -43,8 +48,14 @@ pub(super) struct Watch {
 }
 
 impl Clients {
-    pub(super) fn new(targets: Pair<Target>) -> Clients {
-        Clients { targets, by_address: BTreeMap::new(), use_count: 0 }
+    pub(super) fn new(targets: Pair<Target>, earlier_protocol: Proto) -> Clients {
+        Clients {
+            connections: Connections::default(),
+            targets,
+            earlier_protocol,
+            by_address: BTreeMap::new(),
+            use_count: 0,
+        }
     }
 
     /// Connects the client if it is new.
@@ -53,7 +64,11 @@ impl Clients {
             if self.by_address.len() == CLIENTS_MAX {
                 self.close_idlest()?;
             }
-            let links = connect(&self.targets)?;
+            let mut links = connect(&self.targets)?;
+            if self.earlier_protocol == Proto::Resp3 && self.connections.began_earlier(address) {
+                links.reference.require(&[b"HELLO", b"3"])?;
+                links.candidate.require(&[b"HELLO", b"3"])?;
+            }
             let client = Client { links, db: Some(0), watch: None, subscriber: None, last_use: 0 };
             self.by_address.insert(address.to_vec(), client);
         }
@@ -61,6 +76,11 @@ impl Clients {
         self.use_count += 1;
         client.last_use = self.use_count;
         Ok(client)
+    }
+
+    pub(super) fn watched_keys(&self, address: &[u8]) -> &[Key] {
+        let watch = self.by_address.get(address).and_then(|client| client.watch.as_ref());
+        watch.map_or(&[], |watch| &watch.keys)
     }
 
     pub(super) fn close(&mut self, address: &[u8]) -> Result<()> {

@@ -30,6 +30,9 @@ pub(super) struct DataComparison {
     pub(super) compared: u64,
     pub(super) different: u64,
     pub(super) examples: Vec<DifferentKey>,
+    /// The highest database that has keys.
+    #[serde(skip)]
+    pub(super) highest_db: u16,
 }
 
 #[derive(Serialize)]
@@ -50,7 +53,7 @@ pub(super) async fn compare(targets: &Pair<Target>, skew: Duration) -> Result<Da
     // The key counts of a proxy port are cached, and can miss the latest writes.
     dbs.insert(0);
     let bar = bar("Comparing", reference.info.key_count(), "{pos} of {len} keys");
-    let mut result = DataComparison::default();
+    let mut result = DataComparison { highest_db: dbs.last().copied().unwrap_or(0), ..DataComparison::default() };
     for db in dbs {
         let mut sides = Pair {
             reference: Database::new(&reference_session, slice::from_ref(&reference), db),

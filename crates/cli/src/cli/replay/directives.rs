@@ -73,6 +73,44 @@ impl FromStr for Directive {
     }
 }
 
+impl Directive {
+    /// The value, if this line sets the directive `name`.
+    fn value_of(&self, name: &str) -> Option<String> {
+        let words = split_words(self.0.as_bytes()).ok()?;
+        let (own, values) = words.split_first()?;
+        own.eq_ignore_ascii_case(name.as_bytes()).then(|| String::from_utf8_lossy(&values.join(&b' ')).into_owned())
+    }
+}
+
+/// The directive for the number of databases, and its default.
+#[derive(Clone, Copy)]
+pub(super) struct DatabaseCount {
+    pub(super) name: &'static str,
+    default: u64,
+}
+
+impl DatabaseCount {
+    pub(super) const OF_SERVER: DatabaseCount = DatabaseCount { name: "databases", default: 16 };
+    pub(super) const OF_CLUSTER: DatabaseCount = DatabaseCount { name: "cluster-databases", default: 1 };
+}
+
+/// The lines without which a real deployment would not behave as the candidate did: the given ones, and the number of
+/// databases, which the tool has taken from the reference.
+pub(super) fn needed(given: &[Directive], count: DatabaseCount, mut highest_db: u64) -> Vec<String> {
+    for name in ["cluster-pinned-databases", "maxmemory-exempt-databases"] {
+        for value in given.iter().filter_map(|directive| directive.value_of(name)) {
+            highest_db = value.split_whitespace().filter_map(|db| db.parse().ok()).fold(highest_db, u64::max);
+        }
+    }
+    let mut lines = Vec::new();
+    let is_count_given = given.iter().any(|directive| directive.value_of(count.name).is_some());
+    if highest_db >= count.default && !is_count_given {
+        lines.push(format!("{} {}", count.name, highest_db.saturating_add(1)));
+    }
+    lines.extend(given.iter().map(|Directive(line)| line.clone()));
+    lines
+}
+
 /// The passwords of one replay.
 pub(super) struct Passwords {
     pub(super) tool: String,

@@ -3,19 +3,23 @@
 //! recording's timing. Called by `subcommands`.
 
 mod batcher;
+mod blind_spots;
 mod choice;
 mod clients;
+mod connections;
 mod data;
 mod deadlines;
 mod directives;
 mod exchange;
 mod expiry;
 mod indexing;
+mod inventory;
 mod line;
 mod link;
 mod memory;
 mod observer;
 mod player;
+mod port;
 mod realign;
 mod recording;
 mod referee;
@@ -33,13 +37,15 @@ use std::pin::pin;
 
 use clap::{Args, value_parser};
 use futures_util::future::select;
+use serde::Serialize;
 
 use super::output::Outcome;
 use super::signals::interruption;
 use crate::admin::Result;
+use crate::resp::Proto;
 use crate::server::table::CommandTable;
 use batcher::Batcher;
-use directives::Directive;
+use directives::{DatabaseCount, Directive};
 use link::Target;
 use player::Player;
 use recording::Recording;
@@ -65,6 +71,9 @@ pub(super) struct Arguments {
     /// Compare with the proxy port of a cluster of three masters
     #[arg(long)]
     proxy: bool,
+    /// Replay in RESP3 the connections that began before the recording
+    #[arg(long)]
+    resp3: bool,
     /// Start both servers from a copy of this RDB file
     #[arg(long, value_name = "FILE")]
     rdb: Option<PathBuf>,
@@ -89,10 +98,16 @@ pub(super) struct Arguments {
 }
 
 /// One thing for each of the two servers.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize)]
 struct Pair<T> {
     reference: T,
     candidate: T,
+}
+
+impl Arguments {
+    fn database_count(&self) -> DatabaseCount {
+        if self.proxy { DatabaseCount::OF_CLUSTER } else { DatabaseCount::OF_SERVER }
+    }
 }
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -112,21 +127,29 @@ async fn replay(arguments: &Arguments, recording: Recording, scripts: Scripts) -
     let mut workspace = Workspace::create()?;
     let servers = servers::start(&mut workspace, arguments).await?;
     let targets = servers.targets.clone();
-    let report = Report::new(arguments.show_values);
+    let earlier_protocol = if arguments.resp3 { Proto::Resp3 } else { Proto::Resp2 };
+    let mut report = Report::new(arguments.show_values);
+    report.releases = servers.releases().await?;
     // Blocking sockets need the fewest system calls, and this thread stays free to handle an interruption.
-    let played = tokio::task::spawn_blocking(move || play(recording, scripts, targets, report)).await;
+    let played = tokio::task::spawn_blocking(move || play(recording, scripts, targets, earlier_protocol, report)).await;
     let played = played.map_err(|error| format!("the replay has stopped: {error}"))?;
     let mut report = played.map_err(|error| workspace.explain(error))?;
     report.memory = servers.used_memory().await?;
     report.data = data::compare(&servers.targets, report.skew).await.map_err(|error| workspace.explain(error))?;
-    Ok(report.into_outcome())
+    Ok(report.into_outcome(arguments))
 }
 
-fn play(mut recording: Recording, scripts: Scripts, targets: Pair<Target>, report: Report) -> Result<Report> {
+fn play(
+    mut recording: Recording,
+    scripts: Scripts,
+    targets: Pair<Target>,
+    earlier_protocol: Proto,
+    report: Report,
+) -> Result<Report> {
     let table = CommandTable::new(crate::commands::FAMILIES);
-    let mut batcher = Batcher::new(Player::connect(&table, targets, scripts, report)?);
+    let mut batcher = Batcher::new(Player::connect(&table, targets, scripts, earlier_protocol, report)?);
     while let Some(entry) = recording.next_entry()? {
         batcher.handle(entry)?;
     }
-    Ok(batcher.finish()?.referee.finish())
+    Ok(batcher.finish()?.finish())
 }

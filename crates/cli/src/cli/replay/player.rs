@@ -8,6 +8,7 @@ use super::clients::{Clients, Watch};
 use super::exchange::{Envelope, Exchange};
 use super::expiry::Timing;
 use super::indexing::{await_all_indexes, await_index, starts_indexing};
+use super::inventory::Inventory;
 use super::link::{Link, Target};
 use super::observer::{Calls, Observer};
 use super::realign::select;
@@ -17,6 +18,7 @@ use super::request::{Batch, Key, Request};
 use super::scripts::Scripts;
 use super::verdict::is_refusal;
 use crate::admin::Result;
+use crate::resp::Proto;
 use crate::server::table::CommandTable;
 
 /// The TTLs of further keys of one batch are not read.
@@ -27,8 +29,9 @@ const DRAIN_BYTES: usize = 1 << 20;
 pub(super) struct Player<'t> {
     pub(super) table: &'t CommandTable,
     pub(super) referee: Referee,
+    pub(super) clients: Clients,
     targets: Pair<Target>,
-    clients: Clients,
+    inventory: Inventory,
     scripts: Scripts,
     observer: Observer,
     undrained_bytes: usize,
@@ -39,6 +42,7 @@ impl<'t> Player<'t> {
         table: &'t CommandTable,
         targets: Pair<Target>,
         scripts: Scripts,
+        earlier_protocol: Proto,
         report: Report,
     ) -> Result<Player<'t>> {
         let mut referee = Referee::connect(&targets, report)?;
@@ -49,10 +53,29 @@ impl<'t> Player<'t> {
             referee,
             scripts,
             observer: Observer::connect(&targets.reference)?,
-            clients: Clients::new(targets.clone()),
+            clients: Clients::new(targets.clone(), earlier_protocol),
+            inventory: Inventory::default(),
             targets,
             undrained_bytes: 0,
         })
+    }
+
+    pub(super) fn finish(self) -> Report {
+        let mut report = self.referee.finish();
+        report.connections = self.clients.connections.census;
+        report
+    }
+
+    /// Reports a request that is not sent as a difference if the candidate lacks its command, and returns whether it does.
+    pub(super) fn report_if_missing(&mut self, request: &Request<'_>) -> Result<bool> {
+        let is_missing = self.inventory.is_missing(request, &mut self.referee.aligner.links)?;
+        if is_missing.reference {
+            self.referee.report.note_missing_on_reference(request);
+        }
+        if is_missing.candidate {
+            self.referee.report.add_missing(request);
+        }
+        Ok(is_missing.candidate)
     }
 
     /// Returns whether the servers can execute this script or function.

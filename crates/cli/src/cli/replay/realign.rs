@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::Pair;
 use super::expiry::{MISSING, PERSISTENT};
 use super::link::{Link, Target};
+use super::port::Port;
 use super::request::{Key, Request};
 use super::verdict::is_permutation;
 use crate::admin::Result;
@@ -19,7 +20,7 @@ const COPY_BYTES_MAX: i64 = 1 << 20;
 pub(super) struct Aligner {
     pub(super) links: Pair<Link>,
     db: u16,
-    database_count: u64,
+    pub(super) database_count: u64,
     pub(super) copied_count: u64,
     pub(super) deleted_count: u64,
 }
@@ -95,11 +96,11 @@ impl Aligner {
         link.call(&request.argv()).map(drop)
     }
 
-    pub(super) fn pinned_databases(&mut self) -> Result<PinnedDatabases> {
-        const DIRECTIVE: &str = "cluster-pinned-databases";
-        let reply = self.links.candidate.require(&[b"CONFIG", b"GET", DIRECTIVE.as_bytes()])?;
-        let value = reply.field(DIRECTIVE).map(|value| value.text().to_vec()).unwrap_or_default();
-        Ok(PinnedDatabases::parse(&value).unwrap_or_default())
+    /// The settings of the candidate, which must be a proxy port.
+    pub(super) fn port(&mut self) -> Result<Port> {
+        let pinned = PinnedDatabases::parse(&self.candidate_setting("cluster-pinned-databases")?).unwrap_or_default();
+        let splits_transactions = self.candidate_setting("proxy-split-transactions")? == b"yes";
+        Ok(Port { pinned, splits_transactions })
     }
 
     /// Does the reference list the fields of this hash in an order that other servers need not have? None if the key is
@@ -135,6 +136,11 @@ impl Aligner {
             self.db = db;
         }
         Ok(())
+    }
+
+    fn candidate_setting(&mut self, directive: &str) -> Result<Vec<u8>> {
+        let reply = self.links.candidate.require(&[b"CONFIG", b"GET", directive.as_bytes()])?;
+        Ok(reply.field(directive).map(|value| value.text().to_vec()).unwrap_or_default())
     }
 
     fn is_large(&mut self, key: &[u8]) -> Result<bool> {

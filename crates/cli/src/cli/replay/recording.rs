@@ -12,8 +12,8 @@ use crate::cli::output::{BYTES, PathContext, bar, note};
 const LINE_BYTES_MAX: usize = 16 << 20;
 const ARGUMENTS_MAX: usize = 200_000;
 const SEPARATOR: &[u8] = b"\" \"";
-/// The beginning of a line that is enough to recognize its client and its command.
-const HEAD_BYTES: usize = 1024;
+/// The beginning of a line that is enough for its client, its command and, usually, its keys.
+const HEAD_BYTES: usize = 256 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) struct Recording {
@@ -26,7 +26,7 @@ pub(super) struct Recording {
 pub(super) struct Entry {
     pub(super) line_number: u64,
     pub(super) line: Line,
-    /// Whether the line was too long, so that `line` has only the name of its command.
+    /// Whether the line was too long, so that `line` has only its first arguments.
     pub(super) is_too_long: bool,
 }
 
@@ -60,7 +60,7 @@ impl Recording {
             let has_many_arguments = || memchr::memmem::find_iter(&self.text, SEPARATOR).count() >= ARGUMENTS_MAX;
             let is_too_long = is_truncated || length > ARGUMENTS_MAX && has_many_arguments();
             if is_too_long {
-                self.keep_only_command_name();
+                self.text.truncate(head_length(&self.text));
             }
             match parse_line(&self.text) {
                 Ok(Some(line)) => return Ok(Some(Entry { line_number: self.line_number, line, is_too_long })),
@@ -73,13 +73,6 @@ impl Recording {
         }
     }
 
-    fn keep_only_command_name(&mut self) {
-        self.text.truncate(HEAD_BYTES);
-        if let Some(index) = memchr::memmem::find(&self.text, SEPARATOR) {
-            self.text.truncate(index + 1);
-        }
-    }
-
     fn explain(&self, cause: &str) -> String {
         match self.text[..] {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the file is in UTF-16; convert it to UTF-8".to_owned(),
@@ -87,4 +80,12 @@ impl Recording {
             _ => format!("this is not a line of MONITOR: {cause}"),
         }
     }
+}
+
+/// The length of a long line up to the end of the last argument within `HEAD_BYTES`.
+fn head_length(text: &[u8]) -> usize {
+    let head = &text[..text.len().min(HEAD_BYTES)];
+    // After a backslash the quote may be escaped, and after a space it may open an argument.
+    let is_closing_quote = |index: &usize| !matches!(head[..*index], [.., b'\\' | b' ']);
+    memchr::memmem::rfind_iter(head, SEPARATOR).find(is_closing_quote).map_or(head.len(), |index| index + 1)
 }

@@ -14,6 +14,7 @@ use super::exchange::Exchange;
 use super::expiry::{Expiry, MISSING, PERSISTENT, Timing};
 use super::link::Target;
 use super::observer::{Calls, has_generated_id};
+use super::port::{Port, Slots, refusal_of_scripts_slots};
 use super::realign::Aligner;
 use super::reply::Reply;
 use super::report::Report;
@@ -21,14 +22,12 @@ use super::request::{Batch, Key, Request};
 use super::verdict::{Page, Reason, Verdict, differs_only_in_integers, is_refusal, judge};
 use crate::admin::Result;
 use crate::base::crc::crc64;
-use crate::base::pinned::PinnedDatabases;
+use crate::base::number::parse_u64;
+use crate::spec::Group;
 
 /// How long Redis usually takes to delete an expired key or field that no command reads. Until then, HLEN counts the
 /// field, and RediSearch 2.10 finds the key.
 const DELETION_MS: i64 = 300;
-/// Replaces the reply of a script whose keys were on one master only by chance.
-const SLOTS_REFUSAL: &[u8] =
-    b"-ERR The keys of a script must share a slot on the proxy port. Use a hash tag or a pinned database\r\n";
 /// The bounds of `Referee::earlier_writes`.
 const SCRIPTS_MAX: usize = 1000;
 const KEYS_PER_SCRIPT_MAX: usize = 16;
@@ -42,8 +41,8 @@ pub(super) struct Referee {
     /// Some keys that each script has written, by a hash of its name. Only the reference is observed, and a script in
     /// doubt may have taken another branch on the candidate.
     earlier_writes: BTreeMap<u64, BTreeSet<Key>>,
-    /// The pinned databases of the cluster, if the candidate is a proxy port.
-    proxy: Option<PinnedDatabases>,
+    /// None unless the candidate is a proxy port.
+    pub(super) port: Option<Port>,
 }
 
 /// What happened to a batch.
@@ -68,7 +67,7 @@ struct Ruling {
 impl Referee {
     pub(super) fn connect(targets: &Pair<Target>, report: Report) -> Result<Referee> {
         let mut aligner = Aligner::connect(targets)?;
-        let proxy = if targets.candidate.is_proxy() { Some(aligner.pinned_databases()?) } else { None };
+        let port = if targets.candidate.is_proxy() { Some(aligner.port()?) } else { None };
         Ok(Referee {
             report,
             aligner,
@@ -76,7 +75,7 @@ impl Referee {
             field_deadlines: Deadlines::default(),
             key_deadlines: Deadlines::default(),
             earlier_writes: BTreeMap::new(),
-            proxy,
+            port,
         })
     }
 
@@ -85,6 +84,18 @@ impl Referee {
         self.report.copied_keys = self.aligner.copied_count;
         self.report.deleted_keys = self.aligner.deleted_count;
         self.report
+    }
+
+    /// Call this for each line of the recording.
+    pub(super) fn note_databases(&mut self, request: &Request<'_>) {
+        let named = match &*request.name {
+            "select" => parse_u64(request.word(1)),
+            "swapdb" => parse_u64(request.word(1)).max(parse_u64(request.word(2))),
+            _ => request.transfer().map(|[_, destination]| destination.db.into()),
+        };
+        // A request for a database that the reference lacks has failed on the recorded server too.
+        let existing = named.filter(|db| *db < self.aligner.database_count).unwrap_or(0);
+        self.report.highest_db = self.report.highest_db.max(existing).max(request.db.into());
     }
 
     pub(super) fn record_subscription(&mut self, request: &Request<'_>, replies: &Pair<Reply>) {
@@ -100,10 +111,10 @@ impl Referee {
         for (index, request) in batch.requests.iter().enumerate() {
             let mut replies = replies_at(batch, round, index);
             if let Some(replies) = &mut replies
-                && self.spans_slots(request, &round.calls)
                 && !is_refusal(&replies.candidate)
+                && let Some(refusal) = self.hidden_refusal(request, &round.calls)
             {
-                replies.candidate = Reply::new(SLOTS_REFUSAL);
+                replies.candidate = refusal;
             }
             if transaction_doubt.is_some() && request.is_flush() {
                 // The transaction's later writes are suspects, and are realigned below.
@@ -120,19 +131,21 @@ impl Referee {
             rulings.push(ruling);
         }
         let diverged = self.realign(&rulings, round)?;
+        let misses = misses(batch, round);
         for (index, (request, ruling)) in batch.requests.iter().zip(&rulings).enumerate() {
             let Some(replies) = &ruling.replies else {
-                self.report.add_unchecked(&request.name, Reason::AbortedTransaction, 1);
+                self.report.add_skipped(request, Reason::AbortedTransaction);
                 continue;
             };
             self.report.repeated_choices += u64::from(has_choice(request));
             match (ruling.verdict, &ruling.suspects) {
                 (Verdict::Equal, Some((keys, reason))) if !keys.is_disjoint(&diverged) => {
-                    self.report.add_unchecked(&request.name, *reason, 1);
+                    self.report.add_unchecked(request, *reason);
                 }
                 (Verdict::Equal, None) if let Some(ttls) = self.wrong_ttls(batch, round, index) => {
                     self.report.add_wrong_ttl(request, &ttls);
                 }
+                (Verdict::Equal, _) if misses[index] && !replies.reference.is_error() => self.report.add_miss(request),
                 (verdict, _) => self.report.add(request, verdict, replies),
             }
         }
@@ -226,11 +239,14 @@ impl Referee {
         let is_aborted_by_watch = replies.reference.is_null() || replies.candidate.is_null();
         let is_in_doubt = is_aborted_by_watch && (has_expiring_key || round.has_disturbed_watch);
         let verdict = excuse(self.judge(end, &replies, 0), is_in_doubt.then_some(Reason::AbortedTransaction));
-        self.report.add_equal("multi");
-        self.report.add(end, verdict, &replies);
+        self.report.add_multi();
+        match &end.refusal {
+            Some(refusal) if verdict != Verdict::Refused => self.report.add_refusal(end, refusal),
+            _ => self.report.add(end, verdict, &replies),
+        }
         // A command that one server rejects aborts the whole transaction there.
         let rejects =
-            |reply: &Option<Reply>| reply.as_ref().is_some_and(|reply| self.proxy.is_some() && is_refusal(reply));
+            |reply: &Option<Reply>| reply.as_ref().is_some_and(|reply| self.port.is_some() && is_refusal(reply));
         divergence(verdict).or(candidate.replies.iter().any(rejects).then_some(Reason::AbortedTransaction))
     }
 
@@ -296,16 +312,17 @@ impl Referee {
         }
     }
 
-    /// Is this a script whose keys a cluster can place on different masters?
-    fn spans_slots(&self, request: &Request<'_>, calls: &Calls) -> bool {
-        let Some(pinned) = &self.proxy else { return false };
+    /// The refusal that a script has escaped by chance: it took another branch than on the recorded server, or one
+    /// master has all its slots.
+    fn hidden_refusal(&self, request: &Request<'_>, calls: &Calls) -> Option<Reply> {
+        let port = self.port?;
         if !request.is_script() {
-            return false;
+            return None;
         }
-        let declared = request.keys();
-        let mut slots = declared.iter().chain(&calls.used_keys).map(|key| pinned.slot_in(key.db, &key.name));
-        let first = slots.next();
-        slots.any(|slot| Some(slot) != first)
+        if port.slots(Slots::None, request.keys().iter().chain(&calls.used_keys)) == Slots::Several {
+            return Some(refusal_of_scripts_slots());
+        }
+        request.refusal.clone()
     }
 
     /// Have the scripts read anything that differs between correct servers?
@@ -344,7 +361,7 @@ impl Referee {
     }
 
     fn judge(&self, request: &Request<'_>, replies: &Pair<Reply>, tolerance_ms: i64) -> Verdict {
-        if self.proxy.is_some() && is_refusal(&replies.candidate) && replies.reference != replies.candidate {
+        if self.port.is_some() && is_refusal(&replies.candidate) && replies.reference != replies.candidate {
             return Verdict::Refused;
         }
         judge(request, replies, tolerance_ms)
@@ -440,6 +457,30 @@ impl Referee {
         }
         None
     }
+}
+
+/// For each request: have all its keys been missing on the reference, and has it created none?
+fn misses(batch: &Batch<'_>, round: &Round) -> Vec<bool> {
+    let reference = &round.exchanges.reference;
+    let is_missing =
+        |key: &Key, ttls: &[i64]| round.keys.binary_search(key).is_ok_and(|index| ttls.get(index) == Some(&MISSING));
+    let mut written = BTreeSet::new();
+    let mut misses = Vec::with_capacity(batch.requests.len());
+    for request in &batch.requests {
+        let mut keys = request.keys();
+        if request.is_script() {
+            keys.extend(round.calls.used_keys.iter().cloned());
+        }
+        // A shard channel counts as a key.
+        let has_keys = !keys.is_empty() && request.info.is_some_and(|info| info.group != Group::Pubsub);
+        let were_missing = keys.iter().all(|key| is_missing(key, &reference.ttls_before) && !written.contains(key));
+        let stay_missing = !request.may_write() || keys.iter().all(|key| is_missing(key, &reference.ttls_after));
+        misses.push(has_keys && were_missing && stay_missing);
+        if !stay_missing {
+            written.extend(keys);
+        }
+    }
+    misses
 }
 
 fn ttls_before(round: &Round, position: usize) -> Pair<i64> {

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::reply::Reply;
 use crate::server::table::CommandTable;
 use crate::spec::{Categories, CommandInfo, Flags};
 
@@ -16,6 +17,10 @@ pub(super) struct Request<'t> {
     pub(super) name: Cow<'t, str>,
     /// None for a command that Russet lacks.
     pub(super) info: Option<&'static CommandInfo>,
+    /// Whether a script has made this request, and not an application.
+    pub(super) is_call: bool,
+    /// The proxy port's refusal, if only the recording shows its cause.
+    pub(super) refusal: Option<Reply>,
 }
 
 /// One command, or the commands of a transaction.
@@ -36,11 +41,12 @@ impl<'t> Request<'t> {
     pub(super) fn new(table: &'t CommandTable, line_number: u64, db: u16, words: Vec<Vec<u8>>) -> Request<'t> {
         let Some(container) = table.lookup(&words[0]) else {
             let name = words[0][..words[0].len().min(NAME_BYTES_MAX)].to_ascii_lowercase().escape_ascii().to_string();
-            return Request { line_number, db, words, name: name.into(), info: None };
+            return Request { line_number, db, words, name: name.into(), info: None, is_call: false, refusal: None };
         };
         let subcommand = words.get(1).and_then(|word| table.lookup_sub(container, word));
         let entry = table.entry(subcommand.unwrap_or(container));
-        Request { line_number, db, words, name: entry.full_name.as_str().into(), info: Some(entry.info()) }
+        let name = entry.full_name.as_str().into();
+        Request { line_number, db, words, name, info: Some(entry.info()), is_call: false, refusal: None }
     }
 
     pub(super) fn argv(&self) -> Vec<&[u8]> {

@@ -55,7 +55,7 @@ pub(super) async fn start(workspace: &mut Workspace, arguments: &Arguments) -> R
     let mut starter = Starter { workspace, arguments, passwords };
     let reference = starter.server("reference", &arguments.reference, &arguments.reference_directive).await?;
     let databases = query(&reference, &["CONFIG", "GET", "databases"]).await?.number("databases").max(1);
-    let name = if arguments.proxy { "cluster-databases" } else { "databases" };
+    let name = arguments.database_count().name;
     let mut directives = vec![format!("{name} {databases}").parse::<Directive>()?];
     directives.extend_from_slice(&arguments.candidate_directive);
     let russet = std::env::current_exe().at(Path::new("russet"))?;
@@ -73,6 +73,12 @@ pub(super) async fn start(workspace: &mut Workspace, arguments: &Arguments) -> R
 }
 
 impl Servers {
+    pub(super) async fn releases(&self) -> Result<Pair<String>> {
+        let reference = release(&query(&self.targets.reference, &["INFO", "server"]).await?);
+        let candidate = release(&query(&self.targets.candidate, &["INFO", "server"]).await?);
+        Ok(Pair { reference, candidate })
+    }
+
     pub(super) async fn used_memory(&self) -> Result<Pair<u64>> {
         let reference = query(&self.targets.reference, &["INFO", "memory"]).await?.number("used_memory");
         let mut candidate = 0;
@@ -163,6 +169,16 @@ impl Starter<'_> {
             }
         }
     }
+}
+
+/// Russet and Valkey also report a `redis_version`.
+fn release(info: &Fields) -> String {
+    for (product, field) in [("Russet", "russet_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")] {
+        if !info.text(field).is_empty() {
+            return format!("{product} {}", info.text(field));
+        }
+    }
+    "an unknown release".to_owned()
 }
 
 async fn query(target: &Target, words: &[&str]) -> Result<Fields> {

@@ -20,23 +20,24 @@ const FULL_PRECISION_DIGITS: usize = 15;
 const GEO_PRECISION: f64 = 1e-9;
 const STATE_FIELDS: [&str; 5] = ["redis_mode:", "role:", "loading:", "cluster_enabled:", "maxmemory_policy:"];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Equal,
     Different,
+    /// A difference: the candidate lacks the command. MONITOR logs only commands that the recorded server has.
+    Missing,
     /// A difference: the proxy port does not support the request.
     Refused,
     Unchecked(Reason),
 }
 
 /// Why a reply was not checked.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     Varies,
     Expiry,
     UnknownScript,
     VaryingScript,
-    UnknownCommand,
     UnknownToReference,
     Unsafe,
     Login,
@@ -79,7 +80,6 @@ impl Reason {
             Reason::Expiry => "a key or field expired meanwhile",
             Reason::UnknownScript => "the script is unknown; pass --scripts",
             Reason::VaryingScript => "the script depends on time or randomness",
-            Reason::UnknownCommand => "neither server has the command",
             Reason::UnknownToReference => "the reference lacks the command; load its module",
             Reason::Unsafe => "the command is administrative, and was not executed",
             Reason::Login => "logins are not replayed",
@@ -129,8 +129,6 @@ pub(super) fn judge(request: &Request<'_>, replies: &Pair<Reply>, tolerance_ms: 
 
 /// Errors are compared by their code, because their texts change between releases.
 fn judge_errors(Pair { reference, candidate }: &Pair<Reply>) -> Verdict {
-    let is_unknown =
-        |reply: &Reply| reply.is_error_with("unknown command") || reply.is_error_with("unknown subcommand");
     let is_denied = |reply: &Reply| {
         let script_denials = ["ACL failure in script", "can't run this command"];
         reply.code() == b"NOPERM" || script_denials.iter().any(|text| reply.is_error_with(text))
@@ -138,17 +136,28 @@ fn judge_errors(Pair { reference, candidate }: &Pair<Reply>) -> Verdict {
     let is_unknown_script = |reply: &Reply| reply.code() == b"NOSCRIPT" || reply.is_error_with("Function not found");
     if is_denied(reference) {
         Verdict::Unchecked(Reason::Unsafe)
-    } else if is_unknown(reference) && is_unknown(candidate) {
-        Verdict::Unchecked(Reason::UnknownCommand)
+    } else if is_unknown(candidate) {
+        // Redis 6.2 has no table of subcommands, so it logs the unknown ones too. Its error has a capital letter.
+        if reference.is_error_with("Unknown subcommand") { Verdict::Equal } else { Verdict::Missing }
     } else if is_unknown(reference) {
         Verdict::Unchecked(Reason::UnknownToReference)
     } else if is_unknown_script(reference) && is_unknown_script(candidate) {
         Verdict::Unchecked(Reason::UnknownScript)
     } else if reference.is_error() && candidate.is_error() && reference.code() == candidate.code() {
-        if is_unknown(candidate) { Verdict::Different } else { Verdict::Equal }
+        Verdict::Equal
     } else {
         Verdict::Different
     }
+}
+
+fn is_unknown(reply: &Reply) -> bool {
+    reply.is_error_with("unknown command") || reply.is_error_with("unknown subcommand")
+}
+
+/// Does the reference lack the request's command, or an option that the candidate accepts?
+pub(super) fn is_missing_on_reference(Pair { reference, candidate }: &Pair<Reply>) -> bool {
+    let is_malformed = reference.is_error_with("syntax error") || reference.is_error_with("wrong number of arguments");
+    is_unknown(reference) || is_malformed && !candidate.is_error()
 }
 
 /// Is this the reply of a cluster to a request that only a single server supports?
