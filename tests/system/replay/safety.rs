@@ -97,3 +97,15 @@ fn data_that_do_not_fit_twice_are_refused() {
     fs::write(site.lab.dir.join("huge.rdb"), b"REDIS0010\xfa\x08used-mem\x0f500000000000000").expect("a file");
     assert!(site.text("--rdb huge.rdb", 2).contains("for two copies of the data"));
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_temporary_directory_in_memory_must_hold_the_file_too() {
+    let site = Site::of("a PING");
+    // The file is sparse, and the tool refuses before it creates anything in the directory.
+    fs::File::create(site.lab.dir.join("huge.rdb")).expect("a file").set_len(1 << 40).expect("a size");
+    for (directory, needed) in [("/dev/shm", "needs 3.00 TiB"), ("/proc", "needs 2.00 TiB")] {
+        let text = all_text(&site.run(site.command("traffic.txt --rdb huge.rdb").env("TMPDIR", directory), 2));
+        assert!(text.contains(needed), "{directory}: {text}");
+    }
+}

@@ -1,4 +1,4 @@
-//! The memory limit of the process's cgroup, in version 1 or 2.
+//! The memory limit of the process's cgroup, in version 1 or 2, and the memory that is free within it.
 //! <https://docs.kernel.org/admin-guide/cgroup-v2.html>
 
 use std::path::{Path, PathBuf};
@@ -13,8 +13,6 @@ pub(super) struct Cgroup {
     pub(super) limit: Option<usize>,
     /// The cgroup's `memory.stat`, if socket buffers count toward the limit. Version 1 accounts for them separately.
     socket_stat: Option<PathBuf>,
-    /// The cgroup's anonymous memory at the time when it was found.
-    anonymous_bytes: u64,
 }
 
 /// The memory that new processes can take without swapping: the host's, or less within a cgroup's limit. None on
@@ -24,20 +22,47 @@ pub fn free_memory_bytes() -> Option<u64> {
     let meminfo = read(Path::new("/proc/meminfo"))?;
     let available = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     let host_bytes = available.split_whitespace().next()?.parse::<u64>().ok()? * 1024;
-    let cgroup = Cgroup::find(read).unwrap_or_default();
-    let cgroup_bytes = cgroup.limit.map_or(u64::MAX, |limit| (limit as u64).saturating_sub(cgroup.anonymous_bytes));
-    Some(host_bytes.min(cgroup_bytes))
+    Some(host_bytes.min(free_bytes_in_cgroups(read).unwrap_or(u64::MAX)))
+}
+
+/// Do the files in this directory take memory, as on tmpfs? False on systems that do not report it.
+pub fn is_memory_backed(directory: &Path) -> bool {
+    let Ok(directory) = directory.canonicalize() else { return false };
+    let Ok(mounts) = std::fs::read_to_string("/proc/self/mountinfo") else { return false };
+    matches!(file_system_of(&directory, &mounts), Some("tmpfs" | "ramfs" | "devtmpfs"))
+}
+
+/// The type of the file system that holds a canonical path. Of several mounts at one point, the last is visible.
+fn file_system_of<'a>(path: &Path, mounts: &'a str) -> Option<&'a str> {
+    let holders = mounts.lines().filter_map(|line| {
+        let (head, tail) = line.split_once(" - ")?;
+        let point = unescape(head.split(' ').nth(4)?);
+        path.starts_with(&point).then_some((point.components().count(), tail.split(' ').next()?))
+    });
+    holders.max_by_key(|(depth, _)| *depth).map(|(_, kind)| kind)
+}
+
+/// The least room below any limit of the process's cgroup and its ancestors. None if there is no limit.
+fn free_bytes_in_cgroups(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    own_cgroups(&read)?.iter().filter_map(|(mount, directory)| mount.free_bytes(directory, &read)).min()
+}
+
+/// The directory of the process's cgroup in each hierarchy. None if the process's cgroups cannot be listed.
+fn own_cgroups(read: impl Fn(&Path) -> Option<String>) -> Option<Vec<(Mount, PathBuf)>> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let mounts = read(Path::new("/proc/self/mountinfo"))?;
+    let found = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
+        let directory = groups.lines().find_map(|line| mount.directory_of(line))?;
+        Some((mount, directory))
+    });
+    Some(found.collect())
 }
 
 impl Cgroup {
     /// Finds the process's cgroup, using `read` to read files. Returns None if the process's cgroups cannot be listed.
     pub(super) fn find(read: impl Fn(&Path) -> Option<String>) -> Option<Cgroup> {
-        let groups = read(Path::new("/proc/self/cgroup"))?;
-        let mounts = read(Path::new("/proc/self/mountinfo"))?;
-        let limited = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
-            let directory = groups.lines().find_map(|line| mount.directory_of(line))?;
-            mount.limited_cgroup(&directory, &read)
-        });
+        let cgroups = own_cgroups(&read)?;
+        let limited = cgroups.iter().filter_map(|(mount, directory)| mount.limited_cgroup(directory, &read));
         Some(limited.min_by_key(|cgroup| cgroup.limit).unwrap_or_default())
     }
 
@@ -67,7 +92,7 @@ impl Mount {
             ["cgroup", _, options, ..] if has_memory(options) => false,
             _ => return None,
         };
-        let mut paths = head.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\").into());
+        let mut paths = head.split(' ').skip(3).map(unescape);
         Some(Mount { is_unified, root: paths.next()?, point: paths.next()? })
     }
 
@@ -90,8 +115,6 @@ impl Mount {
         let numbers = |name| paths(name).filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
         // A cgroup without the memory controller is charged to the nearest ancestor that has it.
         let (stat, stat_path) = paths("memory.stat").find_map(|path| Some((read(&path)?, path))).unzip();
-        let anonymous_field = if self.is_unified { "anon" } else { "total_rss" };
-        let anonymous_bytes = stat.as_ref().and_then(|stat| statistic(stat, anonymous_field)).unwrap_or(0);
         let limits: Vec<u64> = if self.is_unified {
             // Above `memory.high`, the kernel throttles a process whose memory it cannot reclaim.
             numbers("memory.max").chain(numbers("memory.high")).collect()
@@ -103,8 +126,28 @@ impl Mount {
         };
         let limit = limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min()?;
         let socket_stat = if self.is_unified { stat_path } else { None };
-        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat, anonymous_bytes })
+        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat })
     }
+
+    /// The least room in the cgroup in `directory` and its ancestors. An ancestor is also charged for its other children.
+    fn free_bytes(&self, directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+        let own_limit = self.limited_cgroup(directory, &read)?.limit?;
+        // Without swap, the kernel cannot reclaim these. The files of a tmpfs count as shared memory.
+        let fields: &[&str] = if self.is_unified { &["anon", "shmem", "sock"] } else { &["total_rss", "total_shmem"] };
+        let room = |path: &Path| {
+            // In version 1, a lower limit belongs to an ancestor that does not limit its children.
+            let limit = self.limited_cgroup(path, &read)?.limit.filter(|limit| *limit >= own_limit)?;
+            let stat = read(&path.join("memory.stat")).unwrap_or_default();
+            let used = fields.iter().filter_map(|field| statistic(&stat, field)).fold(0, u64::saturating_add);
+            Some((limit as u64).saturating_sub(used))
+        };
+        directory.ancestors().take_while(|path| path.starts_with(&self.point)).filter_map(room).min()
+    }
+}
+
+/// A path as mountinfo writes it.
+fn unescape(path: &str) -> PathBuf {
+    path.replace("\\040", " ").replace("\\134", "\\").into()
 }
 
 /// A value in the text of `memory.stat`.
@@ -194,6 +237,48 @@ mod tests {
         assert_eq!(limit_of(groups, mounts, &[(file, "268435456\n")]), Some(256 << 20));
         assert_eq!(limit_of("4:memory:/elsewhere\n", mounts, &[(file, "4096")]), Some(4096));
         assert_eq!(limit_of(groups, mounts, &[(file, "9223372036854771712\n")]), None);
+    }
+
+    #[test]
+    fn free_memory_counts_the_other_children_of_a_limited_ancestor() {
+        for (parent_max, own_max, free) in [
+            ("9000", "max", Some(2000)),
+            ("9000", "5000", Some(2000)),
+            ("9000", "600", Some(500)),
+            ("max", "max", None),
+        ] {
+            let files = [
+                ("/sys/fs/cgroup/pod/memory.max", parent_max),
+                ("/sys/fs/cgroup/pod/memory.stat", "anon 6000\nfile 2500\nsock 300\nshmem 700\n"),
+                ("/sys/fs/cgroup/pod/app/memory.max", own_max),
+                ("/sys/fs/cgroup/pod/app/memory.stat", "anon 100\nfile 400\n"),
+            ];
+            assert_eq!(free_bytes_in_cgroups(reader("0::/pod/app\n", V2, &files)), free, "{parent_max} {own_max}");
+        }
+    }
+
+    #[test]
+    fn free_memory_in_version_1_counts_only_ancestors_that_limit_their_children() {
+        for (own_limit, free) in [(9000, 2000), (20_000, 19_900)] {
+            let own_stat = format!("hierarchical_memory_limit {own_limit}\ntotal_rss 100\n");
+            let files = [
+                (
+                    "/sys/fs/cgroup/pod/memory.stat",
+                    "hierarchical_memory_limit 9000\ntotal_rss 6000\ntotal_shmem 1000\n",
+                ),
+                ("/sys/fs/cgroup/pod/app/memory.stat", &own_stat),
+            ];
+            assert_eq!(free_bytes_in_cgroups(reader("4:memory:/pod/app\n", V1, &files)), Some(free));
+        }
+    }
+
+    #[test]
+    fn a_path_belongs_to_the_last_of_its_deepest_mounts() {
+        let mounts = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:2 / /tmp rw - xfs /dev/b rw\n\
+                      3 2 0:3 / /tmp rw - tmpfs tmpfs rw\n4 3 8:2 / /tmp/a\\040b rw - btrfs /dev/c rw";
+        for (path, kind) in [("/tmp", "tmpfs"), ("/tmp/a", "tmpfs"), ("/tmp/a b/c", "btrfs"), ("/tmp2", "ext4")] {
+            assert_eq!(file_system_of(Path::new(path), mounts), Some(kind), "{path}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use russet_reactor::internal::free_memory_bytes;
+use russet_reactor::internal::{free_memory_bytes, is_memory_backed};
 
 use crate::admin::{Result, bail};
 use crate::cli::output::PathContext;
@@ -19,14 +19,26 @@ const HEADER_BYTES: u64 = 1024;
 /// The opcode, the length and the name of the field that records the memory of the server that wrote the file.
 const USED_MEMORY_FIELD: &[u8] = b"\xfa\x08used-mem";
 
-/// Fails unless two copies of the file's data fit into the free memory.
+/// Fails unless two copies of the file's data fit into the free memory. If the temporary directory is in memory, the
+/// copy of the file must fit too.
 pub(super) fn require_space(rdb: Option<&Path>) -> Result<()> {
-    let data_bytes = rdb.map_or(Ok(0), data_bytes)?;
-    let needed = data_bytes.saturating_mul(2).saturating_add(RESERVE_BYTES);
+    let mut needed = RESERVE_BYTES;
+    let mut purpose = "two copies of the data";
+    if let Some(path) = rdb {
+        let file = File::open(path).at(path)?;
+        let file_bytes = file.metadata().at(path)?.len();
+        let mut header = Vec::new();
+        file.take(HEADER_BYTES).read_to_end(&mut header).at(path)?;
+        let data_bytes = recorded_memory(&header).unwrap_or(0).max(file_bytes);
+        needed = needed.saturating_add(data_bytes.saturating_mul(2));
+        if is_memory_backed(&std::env::temp_dir()) {
+            needed = needed.saturating_add(file_bytes);
+            purpose = "two copies of the data, and for a copy of the file in TMPDIR, which is in memory";
+        }
+    }
     if let Some(free) = free_memory_bytes().filter(|free| *free < needed) {
         bail!(
-            "the replay needs {} for two copies of the data, but only {} of memory is free; use another machine, or \
-             omit --rdb",
+            "the replay needs {} for {purpose}, but only {} of memory is free; use another machine, or omit --rdb",
             HumanBytes(needed),
             HumanBytes(free)
         );
@@ -44,15 +56,7 @@ pub(super) async fn shortage<T>() -> Result<T> {
     }
 }
 
-/// The memory that the data of an RDB file take in a server.
-fn data_bytes(path: &Path) -> Result<u64> {
-    let file = File::open(path).at(path)?;
-    let file_bytes = file.metadata().at(path)?.len();
-    let mut header = Vec::new();
-    file.take(HEADER_BYTES).read_to_end(&mut header).at(path)?;
-    Ok(recorded_memory(&header).unwrap_or(0).max(file_bytes))
-}
-
+/// The memory that the data of an RDB file took in the server that wrote it.
 fn recorded_memory(header: &[u8]) -> Option<u64> {
     let start = memchr::memmem::find(header, USED_MEMORY_FIELD)? + USED_MEMORY_FIELD.len();
     match header.get(start..)? {
