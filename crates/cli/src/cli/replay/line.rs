@@ -6,6 +6,9 @@
 
 use russet_core::config::words::split_words;
 
+/// The error for arguments whose quotes do not pair up.
+pub(super) const UNBALANCED: &str = "the arguments have unbalanced quotes";
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) db: u16,
@@ -37,7 +40,11 @@ pub(super) fn parse_line(text: &[u8]) -> Result<Option<Line>, &'static str> {
     if !quoted.ends_with(b"\"") || quoted.contains(&0) || quoted.contains(&b'\r') {
         return Err("the arguments are not quoted as MONITOR quotes them");
     }
-    let words = split_words(quoted).map_err(|_| "the arguments have unbalanced quotes")?;
+    let words = split_words(quoted).map_err(|_| UNBALANCED)?;
+    // Unescaped quotes can pair up by chance, and leave a word outside them.
+    if quoted.split(|byte| *byte == b'"').filter(|part| *part == b" ").take(words.len()).count() + 1 < words.len() {
+        return Err(UNBALANCED);
+    }
     Ok(Some(Line { db, client: client.to_vec(), words }))
 }
 

@@ -26,6 +26,7 @@ mod referee;
 mod reply;
 mod report;
 mod request;
+mod script_files;
 mod scripts;
 mod search;
 mod servers;
@@ -50,6 +51,7 @@ use link::Target;
 use player::Player;
 use recording::Recording;
 use report::Report;
+use script_files::ScriptFiles;
 use scripts::Scripts;
 use workspace::Workspace;
 
@@ -77,7 +79,7 @@ pub(super) struct Arguments {
     /// Start both servers from a copy of this RDB file
     #[arg(long, value_name = "FILE")]
     rdb: Option<PathBuf>,
-    /// A directory of Lua scripts that the recording calls by EVALSHA
+    /// A directory of the Lua scripts and function libraries that the recording calls
     #[arg(long, value_name = "DIR")]
     scripts: Option<PathBuf>,
     /// A line for the reference's configuration, such as "databases 32"; can be repeated
@@ -112,7 +114,7 @@ impl Arguments {
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
     let recording = Recording::open(&arguments.recording)?;
-    let scripts = Scripts::load(arguments.scripts.as_deref())?;
+    let scripts = Scripts::new(ScriptFiles::load(arguments.scripts.as_deref())?);
     memory::require_space(arguments.rdb.as_deref())?;
     // Each of these futures can end the replay. The first poll of `interruption` installs its signal handlers, before
     // `replay` creates any file. Dropping `replay` removes its servers and files.

@@ -41,13 +41,14 @@ impl<'t> Player<'t> {
     pub(super) fn connect(
         table: &'t CommandTable,
         targets: Pair<Target>,
-        scripts: Scripts,
+        mut scripts: Scripts,
         earlier_protocol: Proto,
         report: Report,
     ) -> Result<Player<'t>> {
         let mut referee = Referee::connect(&targets, report)?;
         await_all_indexes(&targets.reference, &mut referee.aligner.links.reference)?;
         await_all_indexes(&targets.candidate, &mut referee.aligner.links.candidate)?;
+        scripts.load_libraries(&mut referee.aligner.links)?;
         Ok(Player {
             table,
             referee,
@@ -63,6 +64,7 @@ impl<'t> Player<'t> {
     pub(super) fn finish(self) -> Report {
         let mut report = self.referee.finish();
         report.connections = self.clients.connections.census;
+        report.unmatched_files = self.scripts.unmatched_files();
         report
     }
 

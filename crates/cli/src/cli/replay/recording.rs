@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use super::line::{Line, parse_line};
+use super::line::{Line, UNBALANCED, parse_line};
 use crate::admin::{Result, bail};
 use crate::cli::output::{BYTES, PathContext, bar, note};
 
@@ -15,12 +15,38 @@ const SEPARATOR: &[u8] = b"\" \"";
 /// The beginning of a line that is enough for its client, its command and, usually, its keys.
 const HEAD_BYTES: usize = 256 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
+/// How the lines begin that redis-cli prints itself, or the shell and the container tools around it.
+const MESSAGES: [&str; 20] = [
+    "Warning:",
+    "Error:",
+    "(error)",
+    "AUTH failed",
+    "Could not connect",
+    "I/O error",
+    "ERR ",
+    "DENIED",
+    "LOADING",
+    "NOAUTH",
+    "NOPERM",
+    "WRONGPASS",
+    "^C",
+    "Killed",
+    "Terminated",
+    "nohup:",
+    "Defaulted container",
+    "Unable to use a TTY",
+    "command terminated",
+    "Connection to ",
+];
+/// Further messages are skipped without a note.
+const NOTES_MAX: u64 = 10;
 
 pub(super) struct Recording {
     name: PathBuf,
     reader: BufReader<Box<dyn Read + Send>>,
     text: Vec<u8>,
     line_number: u64,
+    message_count: u64,
 }
 
 pub(super) struct Entry {
@@ -39,7 +65,8 @@ impl Recording {
             let size = file.metadata().at(path)?.len();
             (path.to_owned(), Box::new(bar("Replaying", size, BYTES).wrap_read(file)))
         };
-        Ok(Recording { name, reader: BufReader::with_capacity(BUFFER_BYTES, input), text: Vec::new(), line_number: 0 })
+        let reader = BufReader::with_capacity(BUFFER_BYTES, input);
+        Ok(Recording { name, reader, text: Vec::new(), line_number: 0, message_count: 0 })
     }
 
     pub(super) fn next_entry(&mut self) -> Result<Option<Entry>> {
@@ -65,6 +92,7 @@ impl Recording {
             match parse_line(&self.text) {
                 Ok(Some(line)) => return Ok(Some(Entry { line_number: self.line_number, line, is_too_long })),
                 Ok(None) => {}
+                Err(_) if let Some(beginning) = message(&self.text) => self.note_message(beginning),
                 Err(_) if !is_terminated && !is_too_long && self.line_number > 1 => {
                     note(&format!("Line {} was cut off, and is ignored.", self.line_number));
                 }
@@ -73,13 +101,34 @@ impl Recording {
         }
     }
 
+    /// Prints only the known beginning, because the rest may be secret.
+    fn note_message(&mut self, beginning: &str) {
+        self.message_count += 1;
+        if self.message_count <= NOTES_MAX {
+            let beginning = beginning.trim_end();
+            note(&format!("Line {} is a message (\"{beginning} ...\"), and is ignored.", self.line_number));
+        }
+    }
+
     fn explain(&self, cause: &str) -> String {
         match self.text[..] {
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the file is in UTF-16; convert it to UTF-8".to_owned(),
             [0x1f, 0x8b, ..] => "the file is compressed; pipe it through gunzip, and pass - as its name".to_owned(),
+            _ if cause == UNBALANCED => format!(
+                "{cause}. Valkey 8.1.1, as in Debian 13, does not escape quotes in MONITOR, which makes its recordings \
+                 ambiguous. Record on Valkey 8.1.2 or later"
+            ),
             _ => format!("this is not a line of MONITOR: {cause}"),
         }
     }
+}
+
+/// The entry of `MESSAGES` with which a line begins.
+fn message(text: &[u8]) -> Option<&'static str> {
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    // An error that was recorded without redis-cli has the protocol's prefix.
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    MESSAGES.into_iter().find(|beginning| text.starts_with(beginning.as_bytes()))
 }
 
 /// The length of a long line up to the end of the last argument within `HEAD_BYTES`.

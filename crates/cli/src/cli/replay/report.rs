@@ -36,6 +36,8 @@ pub(super) struct Report {
     missing_commands: Pair<BTreeSet<String>>,
     pub(super) releases: Pair<String>,
     pub(super) connections: Census,
+    /// The files of `--scripts` that the recording has not used.
+    pub(super) unmatched_files: BTreeSet<String>,
     /// The highest database that the recording uses.
     pub(super) highest_db: u64,
     /// How far the expiry times of one key can be apart.
@@ -250,6 +252,7 @@ impl Report {
             self.differences(),
             self.refusals(),
             self.reasons(),
+            self.unmatched_files(),
             self.errors_and_misses(arguments),
             self.summary(),
             directives_section(arguments, &directives),
@@ -262,7 +265,7 @@ impl Report {
             "repeated_choices": self.repeated_choices, "ttl_tolerance_ms": self.skew.as_millis() as u64,
             "used_memory": self.memory, "requests": self.requests, "releases": self.releases,
             "missing_commands": self.missing_commands, "directives": directives, "connections": self.connections,
-            "not_shown": blind_spots,
+            "not_shown": blind_spots, "unmatched_files": self.unmatched_files,
         });
         Outcome { text, json, exit_code }
     }
@@ -297,6 +300,14 @@ impl Report {
             ));
         }
         text
+    }
+
+    fn unmatched_files(&self) -> String {
+        if self.unmatched_files.is_empty() {
+            return String::new();
+        }
+        let lines: String = self.unmatched_files.iter().map(|path| format!("  {path}\n")).collect();
+        format!("These files of --scripts match no recorded script or function:\n{lines}")
     }
 
     fn errors_and_misses(&self, arguments: &Arguments) -> String {

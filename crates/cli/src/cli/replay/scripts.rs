@@ -1,67 +1,68 @@
 //! Knows which scripts and functions the servers can execute.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 
 use super::Pair;
 use super::link::Link;
+use super::reply::excerpt;
 use super::request::Request;
-use crate::admin::{Result, bail};
+use super::script_files::ScriptFiles;
+use crate::admin::Result;
 use crate::base::sha::sha1_hex;
-use crate::cli::output::PathContext;
+use crate::cli::output::note;
 
-/// The total size of the remembered scripts. Further ones are unknown to EVALSHA.
+/// The total size of the remembered scripts of the recording. Further ones are unknown to EVALSHA.
 const SOURCE_BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Default)]
 pub(super) struct Scripts {
+    files: ScriptFiles,
+    /// For the name of each library that was loaded from a file, the index of that file.
+    library_files: BTreeMap<Vec<u8>, usize>,
     /// The source of each script, by its SHA-1.
     sources: BTreeMap<String, Vec<u8>>,
     source_bytes: usize,
     /// The scripts that the tool has loaded into both servers.
     loaded: BTreeSet<String>,
-    /// The reference's functions, in lower case. None if they may have changed.
-    functions: Option<BTreeSet<Vec<u8>>>,
+    /// The reference's functions, in lower case, each with its library. None if they may have changed.
+    functions: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
 impl Scripts {
-    /// Reads all files in a directory and below it.
-    pub(super) fn load(dir: Option<&Path>) -> Result<Scripts> {
-        let mut scripts = Scripts::default();
-        let mut pending = Vec::from_iter(dir.map(Path::to_owned));
-        while let Some(dir) = pending.pop() {
-            for entry in fs::read_dir(&dir).at(&dir)? {
-                let entry = entry.at(&dir)?;
-                let path = entry.path();
-                if entry.file_type().at(&path)?.is_dir() {
-                    pending.push(path);
-                } else if path.is_file() {
-                    scripts.add_file(&path)?;
-                }
-            }
-        }
-        Ok(scripts)
+    pub(super) fn new(files: ScriptFiles) -> Scripts {
+        Scripts { files, ..Scripts::default() }
     }
 
-    fn add_file(&mut self, path: &Path) -> Result<()> {
-        let size = path.metadata().at(path)?.len();
-        if self.source_bytes as u64 + size > SOURCE_BYTES_MAX as u64 {
-            bail!("{}: the files of --scripts exceed {} MiB", path.display(), SOURCE_BYTES_MAX >> 20);
+    /// Loads the libraries among the files into both servers. They replace those of the RDB file.
+    pub(super) fn load_libraries(&mut self, links: &mut Pair<Link>) -> Result<()> {
+        for (index, file) in self.files.libraries.iter().enumerate() {
+            let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &file.content];
+            let reference = links.reference.call(&words)?;
+            // If only the candidate rejects the library, the replies to FCALL differ.
+            let candidate = links.candidate.call(&words)?;
+            for (role, reply) in [("reference", &reference), ("candidate", &candidate)] {
+                if reply.is_error() {
+                    note(&format!("The {role} rejects the library {}: {}", file.path.display(), excerpt(reply.text())));
+                }
+            }
+            if !reference.is_error() {
+                self.library_files.insert(reference.text().to_vec(), index);
+            }
         }
-        let source = fs::read(path).at(path)?;
-        // An application may have sent the script without the newline that ends its file.
-        self.remember(source.trim_ascii_end());
-        self.remember(&source);
         Ok(())
     }
 
+    /// The files that match no recorded script, and the libraries none of whose functions was called.
+    pub(super) fn unmatched_files(&self) -> BTreeSet<String> {
+        self.files.unmatched()
+    }
+
     fn remember(&mut self, source: &[u8]) {
+        let sha = sha1_hex(source);
+        self.files.note_match(&sha);
         let bytes = source.len() + ENTRY_BYTES;
-        if self.source_bytes + bytes <= SOURCE_BYTES_MAX
-            && self.sources.insert(sha1_hex(source), source.to_vec()).is_none()
-        {
+        if self.source_bytes + bytes <= SOURCE_BYTES_MAX && self.sources.insert(sha, source.to_vec()).is_none() {
             self.source_bytes += bytes;
         }
     }
@@ -86,6 +87,12 @@ impl Scripts {
             return Ok(true);
         }
         let sha = String::from_utf8_lossy(request.word(1)).to_lowercase();
+        if !self.sources.contains_key(&sha)
+            && let Some(source) = self.files.source(&sha)
+        {
+            self.files.note_match(&sha);
+            self.sources.insert(sha.clone(), source);
+        }
         let Some(source) = self.sources.get(&sha) else { return Ok(false) };
         if self.loaded.insert(sha) {
             // If one server rejects the script, the replies to EVALSHA show that.
@@ -104,15 +111,27 @@ impl Scripts {
     }
 
     fn has_function(&mut self, name: &[u8], reference: &mut Link) -> Result<bool> {
-        if self.functions.is_none() {
-            let mut names = BTreeSet::new();
-            for library in reference.call(&[b"FUNCTION", b"LIST"])?.elements() {
-                let functions = library.field("functions").map(|list| list.elements()).unwrap_or_default();
-                let own = functions.iter().filter_map(|function| function.field("name"));
-                names.extend(own.map(|name| name.text().to_ascii_lowercase()));
-            }
-            self.functions = Some(names);
+        let functions = match &self.functions {
+            Some(functions) => functions,
+            None => self.functions.insert(list_functions(reference)?),
+        };
+        let Some(library) = functions.get(&name.to_ascii_lowercase()) else { return Ok(false) };
+        if let Some(index) = self.library_files.get(library) {
+            self.files.libraries[*index].is_matched = true;
         }
-        Ok(self.functions.as_ref().is_some_and(|names| names.contains(&name.to_ascii_lowercase())))
+        Ok(true)
     }
+}
+
+/// The name of each function, in lower case, with that of its library.
+fn list_functions(link: &mut Link) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    let mut functions = BTreeMap::new();
+    for library in link.call(&[b"FUNCTION", b"LIST"])?.elements() {
+        let Some(library_name) = library.field("library_name") else { continue };
+        let own = library.field("functions").map(|list| list.elements()).unwrap_or_default();
+        for name in own.iter().filter_map(|function| function.field("name")) {
+            functions.insert(name.text().to_ascii_lowercase(), library_name.text().to_vec());
+        }
+    }
+    Ok(functions)
 }
