@@ -129,7 +129,7 @@ impl Mount {
         Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat })
     }
 
-    /// The least room in the cgroup in `directory` and its ancestors. An ancestor is also charged for its other children.
+    /// The least room in the cgroup in `directory` and in its ancestors, which are also charged for other children.
     fn free_bytes(&self, directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let own_limit = self.limited_cgroup(directory, &read)?.limit?;
         // Without swap, the kernel cannot reclaim these. The files of a tmpfs count as shared memory.

@@ -22,19 +22,17 @@ const USED_MEMORY_FIELD: &[u8] = b"\xfa\x08used-mem";
 /// Fails unless two copies of the file's data fit into the free memory. If the temporary directory is in memory, the
 /// copy of the file must fit too.
 pub(super) fn require_space(rdb: Option<&Path>) -> Result<()> {
-    let mut needed = RESERVE_BYTES;
+    let Some(path) = rdb else { return require_reserve("use another machine") };
+    let file = File::open(path).at(path)?;
+    let file_bytes = file.metadata().at(path)?.len();
+    let mut header = Vec::new();
+    file.take(HEADER_BYTES).read_to_end(&mut header).at(path)?;
+    let data_bytes = recorded_memory(&header).unwrap_or(0).max(file_bytes);
+    let mut needed = data_bytes.saturating_mul(2).saturating_add(RESERVE_BYTES);
     let mut purpose = "two copies of the data";
-    if let Some(path) = rdb {
-        let file = File::open(path).at(path)?;
-        let file_bytes = file.metadata().at(path)?.len();
-        let mut header = Vec::new();
-        file.take(HEADER_BYTES).read_to_end(&mut header).at(path)?;
-        let data_bytes = recorded_memory(&header).unwrap_or(0).max(file_bytes);
-        needed = needed.saturating_add(data_bytes.saturating_mul(2));
-        if is_memory_backed(&std::env::temp_dir()) {
-            needed = needed.saturating_add(file_bytes);
-            purpose = "two copies of the data, and for a copy of the file in TMPDIR, which is in memory";
-        }
+    if is_memory_backed(&std::env::temp_dir()) {
+        needed = needed.saturating_add(file_bytes);
+        purpose = "two copies of the data, and for a copy of the file in TMPDIR, which is in memory";
     }
     if let Some(free) = free_memory_bytes().filter(|free| *free < needed) {
         bail!(
@@ -50,10 +48,15 @@ pub(super) fn require_space(rdb: Option<&Path>) -> Result<()> {
 pub(super) async fn shortage<T>() -> Result<T> {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if let Some(free) = free_memory_bytes().filter(|free| *free < RESERVE_BYTES) {
-            bail!("only {} of memory is left; use another machine, or a shorter recording", HumanBytes(free));
-        }
+        require_reserve("use another machine, or a shorter recording")?;
     }
+}
+
+fn require_reserve(remedy: &str) -> Result<()> {
+    if let Some(free) = free_memory_bytes().filter(|free| *free < RESERVE_BYTES) {
+        bail!("only {} of memory is left; {remedy}", HumanBytes(free));
+    }
+    Ok(())
 }
 
 /// The memory that the data of an RDB file took in the server that wrote it.
