@@ -42,7 +42,9 @@ pub(super) fn parse_line(text: &[u8]) -> Result<Option<Line>, &'static str> {
     }
     let words = split_words(quoted).map_err(|_| UNBALANCED)?;
     // Unescaped quotes can pair up by chance, and leave a word outside them.
-    if quoted.split(|byte| *byte == b'"').filter(|part| *part == b" ").take(words.len()).count() + 1 < words.len() {
+    let gap_count = words.len().saturating_sub(1);
+    let separators = quoted.split(|byte| *byte == b'"').filter(|part| *part == b" ");
+    if separators.take(gap_count).count() < gap_count {
         return Err(UNBALANCED);
     }
     Ok(Some(Line { db, client: client.to_vec(), words }))
