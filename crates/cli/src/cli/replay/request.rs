@@ -165,3 +165,15 @@ impl<'t> Batch<'t> {
         }
     }
 }
+
+#[cfg(test)]
+impl Request<'static> {
+    /// A request in database 0, from words that are separated by spaces.
+    pub(super) fn of(line: &str) -> Request<'static> {
+        thread_local! {
+            static TABLE: &'static CommandTable = Box::leak(Box::new(CommandTable::new(crate::commands::FAMILIES)));
+        }
+        let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        Request::new(TABLE.with(|table| *table), 1, 0, words)
+    }
+}
