@@ -23,8 +23,8 @@ fn prose(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Each case is a database, the declared keys with their number, and a call. It is recorded three times: as an EVAL that
-/// the port itself judges, as an unknown script, and as a known script that makes the call only in the recording.
+/// Each case is a database, the declared keys with their number, and a call. It is recorded three times: as an EVAL
+/// that the port itself judges, as an unknown script, and as a known script that makes the call only in the recording.
 fn scripts(cases: &[(u16, &str, &str)]) -> Site {
     let mut lines = String::new();
     for (db, keys, call) in cases {

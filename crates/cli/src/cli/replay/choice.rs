@@ -61,3 +61,33 @@ fn id_position(request: &Request<'_>) -> Option<usize> {
         };
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_candidate_gets_the_choice_of_the_reference() {
+        for (request, reply, repeated) in [
+            ("SPOP set", "$1|a", Some(("SREM set a", ":1"))),
+            ("SPOP set 2", "~2|$1|a|$1|b", Some(("SREM set a b", ":2"))),
+            ("XADD s * f *", "$3|5-0", Some(("XADD s 5-0 f *", "$3|5-0"))),
+            (
+                "XADD s NOMKSTREAM MAXLEN ~ 9 LIMIT 1 * f v",
+                "$3|5-0",
+                Some(("XADD s NOMKSTREAM MAXLEN ~ 9 LIMIT 1 5-0 f v", "$3|5-0")),
+            ),
+            ("TS.ADD series * 1", ":7", Some(("TS.ADD series 7 1", ":7"))),
+            ("SPOP set", "$-1", None),
+            ("SPOP set 2", "*0", None),
+            ("SPOP set", "-WRONGTYPE no set", None),
+            ("XADD s 5-0 * *", "$3|5-0", None),
+            ("XADD s IDMPAUTO producer * f v", "$3|5-0", None),
+            ("XADD s MAXLEN", "$3|5-0", None),
+        ] {
+            let choice = repeat(&Request::of(request), &Reply::of(reply));
+            let expected = repeated.map(|(words, reply)| (Request::of(words).words, Reply::of(reply)));
+            assert!(choice.map(|choice| (choice.words, choice.expected)) == expected, "{request}");
+        }
+    }
+}

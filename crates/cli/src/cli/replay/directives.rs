@@ -149,3 +149,28 @@ fn common(given: &[Directive], passwords: &Passwords) -> String {
         passwords.tool
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_databases_is_needed_only_above_the_default() {
+        for (count, highest_db, given, expected) in [
+            (DatabaseCount::OF_CLUSTER, 0, None, ""),
+            (DatabaseCount::OF_CLUSTER, 1, None, "cluster-databases 2"),
+            (DatabaseCount::OF_CLUSTER, 1, Some("CLUSTER-DATABASES 9"), "CLUSTER-DATABASES 9"),
+            (
+                DatabaseCount::OF_CLUSTER,
+                1,
+                Some("cluster-pinned-databases '5 1'"),
+                "cluster-databases 6; cluster-pinned-databases '5 1'",
+            ),
+            (DatabaseCount::OF_SERVER, 15, Some("hz 20"), "hz 20"),
+            (DatabaseCount::OF_SERVER, 16, None, "databases 17"),
+        ] {
+            let given = Vec::from_iter(given.map(|line| line.parse().expect("a directive")));
+            assert_eq!(needed(&given, count, highest_db).join("; "), expected);
+        }
+    }
+}

@@ -78,3 +78,51 @@ impl Expiry {
         longer >= 0 && shorter <= elapsed.as_millis() as i64 + ROUNDING_MS && self.agree(ttls, elapsed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ELAPSED: Duration = Duration::from_millis(3);
+
+    /// Its tolerance within `ELAPSED` is 16 ms.
+    fn expiry() -> Expiry {
+        let mut expiry = Expiry::default();
+        expiry.note_write(Duration::from_millis(10));
+        expiry.note_write(Duration::from_millis(1));
+        expiry
+    }
+
+    #[test]
+    fn ttls_agree_within_the_tolerance_and_are_ambiguous_near_their_end() {
+        for (reference, candidate, agree, is_ambiguous) in [
+            (1000, 1016, true, false),
+            (1000, 1017, false, false),
+            (5, 9, true, true),
+            (6, 9, true, false),
+            (MISSING, 16, true, true),
+            (MISSING, 17, false, false),
+            (MISSING, MISSING, true, false),
+            (PERSISTENT, PERSISTENT, true, false),
+            (PERSISTENT, 1, false, false),
+            (PERSISTENT, MISSING, false, false),
+        ] {
+            for ttls in [Pair { reference, candidate }, Pair { reference: candidate, candidate: reference }] {
+                assert_eq!(expiry().agree(&ttls, ELAPSED), agree, "{reference} {candidate}");
+                assert_eq!(expiry().is_ambiguous(&ttls, ELAPSED), is_ambiguous, "{reference} {candidate}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_reading_must_match_its_own_servers_ttl() {
+        let ttls = Pair { reference: 9496, candidate: 9510 };
+        for (reference, candidate, unit_ms, expected) in
+            [(9493, 9507, 1, true), (9507, 9493, 1, false), (9, 10, 1000, true), (9, 9, 1000, false)]
+        {
+            let values = Pair { reference, candidate };
+            assert_eq!(expiry().are_readings_of(&values, unit_ms, &ttls, ELAPSED), expected, "{reference} {candidate}");
+        }
+        assert!(!expiry().can_be_ttls(&Pair { reference: 4, candidate: 5 }, ELAPSED));
+    }
+}

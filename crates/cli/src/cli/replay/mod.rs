@@ -1,6 +1,24 @@
 //! `russet replay`: sends the commands of a MONITOR recording to two private servers, and compares their replies and
 //! data. It connects only to servers that it has started. Deliberately absent: any measurement of speed, and the
 //! recording's timing. Called by `subcommands`.
+//!
+//! The user's server is the *reference*, and Russet is the *candidate*. A replay has these stages, in this order:
+//!
+//! 1. **Start.** `memory` checks that the data fit. `servers` starts both servers in a `workspace`, with the
+//!    configuration from `directives`.
+//! 2. **Read.** `recording` yields each `line`, which becomes a `request`.
+//! 3. **Group.** `batcher` skips a request, or puts it into a *batch*: one command or one transaction. `scripts` and
+//!    `script_files` know which scripts can run. For what is not sent, `inventory` asks whether the servers have the
+//!    command, and `port` gives the proxy port's verdict.
+//! 4. **Send.** `player` sends the batch to both servers, on the `link`s that `clients` keeps for the recorded client.
+//!    An `exchange` also reads the keys' TTLs, and `observer` watches what scripts call. `choice` gives the candidate
+//!    the reference's random choices, and `indexing` waits for search indexes. The result is a *round*.
+//! 5. **Judge.** `referee` gives each request of the round a *verdict*. `verdict` and `search` compare each `reply` by
+//!    its command's rule. A request is *in doubt* if correct servers may have executed it differently; `expiry` and
+//!    `deadlines` find the doubts that time causes. The keys that such a request may have written are *suspects*, which
+//!    `realign` makes equal again. A *ruling* is a verdict with its suspects.
+//! 6. **Report.** `data` compares all keys. `report` counts the verdicts, and adds the `blind_spots` of a recording,
+//!    such as the `connections` that began before it.
 
 mod batcher;
 mod blind_spots;

@@ -68,7 +68,7 @@ impl<'t> Player<'t> {
         report
     }
 
-    /// Reports a request that is not sent as a difference if the candidate lacks its command, and returns whether it does.
+    /// For a request that is not sent: returns whether the candidate lacks its command, and if so reports a difference.
     pub(super) fn report_if_missing(&mut self, request: &Request<'_>) -> Result<bool> {
         let is_missing = self.inventory.is_missing(request, &mut self.referee.aligner.links)?;
         if is_missing.reference {

@@ -130,3 +130,31 @@ fn error(message: &str) -> Reply {
 fn route(request: &Request<'_>) -> Option<Route> {
     classify(&request.name, request.info?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_is_refused_unless_it_has_one_slot_or_can_be_split() {
+        for (commands, watch, is_refused, is_refused_if_split) in [
+            ("SET {a}1 1; PING; GET {a}2", "WATCH {a}3", false, false),
+            ("SET a 1; SET b 1", "WATCH", true, false),
+            ("MGET a b", "WATCH", true, false),
+            ("SET a 1", "WATCH b", true, true),
+            ("EVALSHA 0 1 a; SET b 1", "WATCH", true, true),
+            ("SET a 1; DBSIZE", "WATCH", true, true),
+            ("CLIENT ID", "WATCH", false, false),
+        ] {
+            for (splits_transactions, expected) in [(false, is_refused), (true, is_refused_if_split)] {
+                let port = Port { splits_transactions, ..Port::default() };
+                let mut footprint = Footprint::default();
+                for command in commands.split("; ") {
+                    port.add_to_transaction(&mut footprint, &Request::of(command));
+                }
+                let refusal = port.refusal_of_transaction(&footprint, &Request::of(watch).keys());
+                assert_eq!(refusal.is_some(), expected, "{commands}");
+            }
+        }
+    }
+}

@@ -138,3 +138,20 @@ fn head_length(text: &[u8]) -> usize {
     let is_closing_quote = |index: &usize| !matches!(head[..*index], [.., b'\\' | b' ']);
     memchr::memmem::rfind_iter(head, SEPARATOR).find(is_closing_quote).map_or(head.len(), |index| index + 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_line_is_cut_after_a_whole_argument() {
+        let long = "x".repeat(HEAD_BYTES);
+        for (arguments, kept) in
+            [(r#""a" "b""#, &["a", "b"][..]), (r#""a" "b\" ""#, &["a"]), (r#""a" " ""#, &["a"]), (r#""""#, &[""])]
+        {
+            let text = format!("1.1 [0 client] \"SET\" {arguments} \"{long}\" \"last\"\n").into_bytes();
+            let line = parse_line(&text[..head_length(&text)]).expect("a valid line").expect("a command");
+            assert_eq!(line.words[1..], kept.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(), "{arguments}");
+        }
+    }
+}

@@ -134,3 +134,11 @@ pub(super) fn excerpt(bytes: &[u8]) -> String {
         None => bytes.escape_ascii().to_string(),
     }
 }
+
+#[cfg(test)]
+impl Reply {
+    /// A reply from its lines, which are separated by `|`.
+    pub(super) fn of(lines: &str) -> Reply {
+        Reply::new(format!("{}\r\n", lines.replace('|', "\r\n")).as_bytes())
+    }
+}

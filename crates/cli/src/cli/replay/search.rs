@@ -304,3 +304,28 @@ fn is_close(one: f64, other: f64) -> bool {
 fn number(value: &Reply) -> Option<f64> {
     parse_f64(value.text().strip_prefix(b"#").unwrap_or(value.text()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Different, Equal, Unchecked};
+    use super::*;
+
+    #[test]
+    fn searches_differ_in_documents_but_not_in_unspecified_order() {
+        let ascending = "*5|:2|+a|*2|+n|+1|+b|*2|+n|+2";
+        let descending = "*5|:2|+b|*2|+n|+2|+a|*2|+n|+1";
+        for (options, reference, candidate, expected) in [
+            ("*", ascending, descending, Equal),
+            ("* SORTBY n", ascending, descending, Different),
+            ("* SORTBY n", "*5|:2|+a|*2|+n|+1|+b|*2|+n|+1", "*5|:2|+b|*2|+n|+1|+a|*2|+n|+1", Equal),
+            ("*", ascending, "*5|:2|+a|*2|+n|+2|+b|*2|+n|+1", Different),
+            ("* NOCONTENT", "*2|:1|+a", "*2|:1|+b", Different),
+            ("* NOCONTENT LIMIT 0 1", "*2|:2|+a", "*2|:2|+b", Unchecked(Reason::Varies)),
+            ("* NOCONTENT LIMIT 0 1", "*2|:2|+a", "*2|:3|+a", Different),
+        ] {
+            let request = Request::of(&format!("FT.SEARCH i {options}"));
+            let replies = Pair { reference: Reply::of(reference), candidate: Reply::of(candidate) };
+            assert_eq!(judge_search(&request, &replies), expected, "{options}: {candidate}");
+        }
+    }
+}

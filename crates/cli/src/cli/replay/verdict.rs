@@ -385,3 +385,65 @@ fn judge_scan(request: &Request<'_>, replies: &Pair<Reply>) -> Verdict {
         Verdict::Unchecked(Reason::Varies)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Different, Equal, Missing, Unchecked};
+    use super::*;
+
+    #[test]
+    fn each_rule_accepts_only_what_correct_servers_differ_in() {
+        let varies = Unchecked(Reason::Varies);
+        for (request, reference, candidate, expected) in [
+            ("GET k", "$1|a", "$1|a", Equal),
+            ("GET k", "$1|a", "$1|b", Different),
+            ("LRANGE k 0 -1", "*2|:1|:2", "*2|:2|:1", Different),
+            ("SMEMBERS k", "*2|:1|:2", "*2|:2|:1", Equal),
+            ("SMEMBERS k", "*2|:1|:2", "~2|:2|:1", Different),
+            ("HGETALL k", "*4|+a|:1|+b|:2", "*4|+b|:2|+a|:1", Equal),
+            ("HGETALL k", "*4|+a|:1|+b|:2", "*4|+a|:2|+b|:1", Different),
+            ("ZSCORE k m", "$19|0.10000000000000001", "$3|0.1", Equal),
+            ("ZRANGE k 0 0", "*1|$3|1.0", "*1|$1|1", Different),
+            ("PTTL k", ":1000", ":1011", Equal),
+            ("PTTL k", ":1000", ":1012", Different),
+            ("TTL k", ":0", ":-1", Different),
+            ("SRANDMEMBER k 1", "*1|$1|a", "*1|$1|b", Equal),
+            ("SRANDMEMBER k 1", "*1|$1|a", "*0", Different),
+            ("SORT k BY w", "*2|:1|:2", "*2|:2|:1", varies),
+            ("SORT k BY w", "*2|:1|:2", "*2|:2|:3", Different),
+            ("SCAN 0", "*2|$1|0|*2|+a|+b", "*2|$1|0|*2|+b|+a", Equal),
+            ("SCAN 0", "*2|$1|0|*1|+a", "*2|$1|7|*1|+b", Different),
+            ("SCAN 0", "*2|$1|5|*1|+a", "*2|$1|7|*1|+b", varies),
+            ("SCAN 5", "*2|$1|0|*1|+a", "*2|$1|0|*1|+b", varies),
+            ("INFO", "$16|role:master|a:1", "$16|role:master|a:2", Equal),
+            ("INFO", "$11|role:master", "$10|role:slave", Different),
+            ("MEMORY USAGE k", ":1", ":2", varies),
+            ("MEMORY USAGE k", ":1", "+OK", Different),
+        ] {
+            assert_eq!(verdict(request, reference, candidate), expected, "{request}: {candidate}");
+        }
+    }
+
+    #[test]
+    fn errors_are_compared_by_their_code() {
+        let unknown = "-ERR unknown command 'X'";
+        for (reference, candidate, expected) in [
+            ("-WRONGTYPE one text", "-WRONGTYPE another", Equal),
+            ("-WRONGTYPE text", "-ERR text", Different),
+            ("+OK", "-ERR text", Different),
+            ("+OK", unknown, Missing),
+            ("-ERR text", unknown, Missing),
+            (unknown, unknown, Missing),
+            (unknown, "+OK", Unchecked(Reason::UnknownToReference)),
+            ("-ERR Unknown subcommand or wrong number of arguments", "-ERR unknown subcommand 'X'", Equal),
+            ("-NOSCRIPT text", "-NOSCRIPT text", Unchecked(Reason::UnknownScript)),
+            ("-NOPERM text", "+OK", Unchecked(Reason::Unsafe)),
+        ] {
+            assert_eq!(verdict("GET k", reference, candidate), expected, "{reference} {candidate}");
+        }
+    }
+
+    fn verdict(request: &str, reference: &str, candidate: &str) -> Verdict {
+        judge(&Request::of(request), &Pair { reference: Reply::of(reference), candidate: Reply::of(candidate) }, 10)
+    }
+}
