@@ -1,4 +1,4 @@
-"""Both images and compose.yaml under Docker, used as docs/start/docker.md describes."""
+"""Both images and compose.yaml under Docker, used as docs/start/docker.md describes, and a replay in an image."""
 
 import json
 import re
@@ -18,6 +18,12 @@ PREBUILT_STAGE = """FROM scratch AS build
 COPY prebuilt/usr/bin/russet /russet
 COPY prebuilt/usr/share/doc/russet/LICENSE-* prebuilt/usr/share/doc/russet/THIRD-PARTY-NOTICES /licenses/
 COPY prebuilt/ca-certificates.crt /etc/ssl/certs/
+"""
+# Debian's redis-check-rdb is the server under another name.
+REDIS_IMAGE = """FROM debian:bookworm-slim
+RUN apt-get update && apt-get install -y --no-install-recommends redis-tools
+RUN ln -s redis-check-rdb /usr/bin/redis-server
+ENTRYPOINT ["false"]
 """
 
 
@@ -245,6 +251,32 @@ class DropIn(ServerTestCase):
         self.assertEqual(report.count("[OK]"), 3, report)
 
 
+class Replay(unittest.TestCase):
+    def test_the_manuals_replay_uses_the_images_redis_as_its_reference(self) -> None:
+        run("mkdir redis-image recording")
+        Path("redis-image/Dockerfile").write_text(REDIS_IMAGE)
+        run("docker build -t redis:8.2 redis-image")
+        self.addCleanup(run, "docker rm --force production")
+        volume = "-v ./recording:/data -w /data"
+        run(f"docker run -d --name production --network none {volume} --entrypoint redis-server redis:8.2")
+        cli = f"docker exec production redis-cli {ADDRESS}"
+        wait_for("the server's start", lambda: run(f"{cli} PING || true") == "PONG")
+        run(f"{cli} SET visits 41; {cli} SAVE; {cli} MONITOR > recording/traffic.txt 2>&1 &")
+        traffic = Path("recording/traffic.txt")
+        wait_for("the recording's start", lambda: traffic.exists() and "OK" in traffic.read_text())
+        run(f"{cli} INCR visits")
+        wait_for("the recorded command", lambda: "INCR" in traffic.read_text())
+
+        command = example("sh", "docker run", page="replay.md")
+        report = run(f"PATH=$PWD/prebuilt/usr/bin:$PATH; cd recording\n{command}")
+        self.assertIn("NO DIFFERENCE: 1 equal", report)
+        # The guest's own Redis is 8.0.
+        self.assertIn("reference Redis 7.0.", report)
+        self.assertIn("Data: 1 key compared", report)
+        self.assertNotIn("found no key", report)
+        self.assertEqual(run("docker ps --all --filter ancestor=redis:8.2 --format '{{.Names}}'"), "production")
+
+
 def is_serving(port: int) -> bool:
     """Has the server loaded its data, or does it refuse this client?"""
     try:
@@ -263,9 +295,9 @@ def state(container: str, name: str) -> str:
     return run(f"docker inspect --format '{{{{.State.{name}}}}}' {container}")
 
 
-def example(language: str, marker: str) -> str:
+def example(language: str, marker: str, page: str = "docker.md") -> str:
     """The only code block of the manual's page that contains `marker`."""
-    blocks: list[str] = re.findall(f"```{language}\n(.*?)```", Path("docs/start/docker.md").read_text(), re.DOTALL)
+    blocks: list[str] = re.findall(f"```{language}\n(.*?)```", Path("docs/start", page).read_text(), re.DOTALL)
     (block,) = (block for block in blocks if marker in block)
     return block
 

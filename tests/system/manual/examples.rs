@@ -23,6 +23,8 @@ use crate::server::free_ports;
 const EXCLUDED: [&str; 3] = ["kubectl ", "helm ", "scripts/test"];
 /// The beginnings of the blocks that `tests/interop/clients/recipes.rs` runs.
 const RECIPES: [&str; 3] = ["python\nimport time\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
+/// The beginning of the block that `tests/guest/containers.py` runs.
+const GUEST_EXAMPLE: &str = "sh\ndocker run --rm --network none ";
 const PORTS: [u16; 18] =
     [7000, 7001, 7002, 7003, 7004, 7005, 7006, 7007, 6379, 6380, 8000, 8001, 8002, 8003, 8004, 8005, 8006, 8007];
 
@@ -157,7 +159,8 @@ pub(super) fn run_text(page: &str, text: &str, mut timeout: Command) {
 fn script(blocks: &[&str]) -> String {
     let mut script = PRELUDE.to_owned();
     for (index, block) in blocks.iter().enumerate() {
-        if block.starts_with("text\n") || RECIPES.iter().any(|recipe| block.starts_with(recipe)) {
+        let runs_elsewhere = block.starts_with(GUEST_EXAMPLE) || RECIPES.iter().any(|recipe| block.starts_with(recipe));
+        if block.starts_with("text\n") || runs_elsewhere {
             continue;
         }
         if let Some(file) = block.strip_prefix("python\n# ") {
