@@ -67,6 +67,27 @@ fn the_recorded_calls_of_a_script_get_the_ports_verdict() {
 }
 
 #[test]
+fn a_script_cannot_query_other_shards_or_change_its_slot() {
+    let refused =
+        [(0, "1 a", "ft.search index word"), (0, "1 a", "ts.queryindex a=b"), (0, "1 a", "ft.dictadd d word")];
+    let report = proxy_report(&scripts(&refused), &[], 1);
+    for command in ["eval", "fcall", "evalsha"] {
+        assert_eq!(report["commands"][command]["refusal"]["count"], refused.len(), "{command}: {report:#}");
+    }
+    proxy_report(&scripts(&[(0, "1 a", "ft.dictdump d"), (0, "1 a", "spublish {a}news 1")]), &[], 0);
+
+    // The line of SELECT has the database after it.
+    let site = Site::of(
+        "a/1 FCALL leaves 0 \n lua/0 select 0 \n a/0 FCALL enters 1 a \n lua/1 select 1 \n a/1 FCALL stays 0 \n lua/1 select 1
+         a/0 FCALL unpinned 1 a \n lua/2 select 2 \n a/0 FCALL publishes 0 \n lua/0 spublish news 1
+         a/1 EVAL redis.call('select','0') 0",
+    );
+    let report = proxy_report(&site, &[PINNED], 1);
+    assert_eq!(totals(&report["commands"]["fcall"]), [0, 3, 2], "{report:#}");
+    assert_eq!(report["commands"]["eval"]["refusal"]["count"], 1, "{report:#}");
+}
+
+#[test]
 fn skipped_requests_and_their_transactions_get_the_ports_verdict() {
     let many = " k".repeat(200_000);
     let site = Site::of(&format!(

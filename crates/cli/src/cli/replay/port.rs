@@ -10,6 +10,10 @@ use crate::base::slot::Slot;
 use crate::server::proxy::Route;
 use crate::spec::Flags;
 
+/// Of the commands that any master can execute, only these need no other shard, for which a script could not wait.
+const CATALOG_READS: [&str; 7] =
+    ["ft._list", "ft.aliaslist", "ft.cursor", "ft.dictdump", "ft.explain", "ft.explaincli", "ft.syndump"];
+
 /// The settings of the cluster that decide what its proxy port refuses.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Port {
@@ -63,18 +67,24 @@ impl Port {
     /// The verdict on a script that makes this call. `slots` has the script's declared keys and earlier calls.
     pub(super) fn refusal_of_call(&self, script: &Request<'_>, call: &Request<'_>, slots: &mut Slots) -> Option<Reply> {
         let uses_data = call.has_flag(Flags::READONLY) || call.has_flag(Flags::WRITE);
+        let keys = call.keys();
+        let is_pinned = self.pinned.contains(script.db);
         let cause = match route(call)? {
+            _ if call.db != script.db && (is_pinned || self.pinned.contains(call.db)) => {
+                "SELECT cannot enter or leave a pinned database. Use one script for each database"
+            }
+            Route::AnyMaster | Route::FirstMaster if needs_other_shards(call) => {
+                "it would wait for other shards. Use it outside the script"
+            }
             Route::AllMasters(_) if uses_data => "it would cover one shard. Use FLUSHDB in a pinned database",
             Route::AllMasters(_) => "it would cover one node. Use it outside the script",
             Route::Anywhere => return None,
-            Route::Database(_) | Route::Scan if !self.pinned.contains(script.db) => {
-                "it would cover one shard. Use a pinned database"
-            }
-            _ if uses_data && script.word(2) == b"0" && !self.pinned.contains(script.db) => {
+            Route::Database(_) | Route::Scan if !is_pinned => "it would cover one shard. Use a pinned database",
+            _ if (uses_data || !keys.is_empty()) && script.word(2) == b"0" && !is_pinned => {
                 "the script declares no key. Declare its keys, or use a pinned database"
             }
             _ => {
-                *slots = self.slots(*slots, &call.keys());
+                *slots = self.slots(*slots, &keys);
                 return (*slots == Slots::Several).then(refusal_of_scripts_slots);
             }
         };
@@ -124,6 +134,11 @@ fn refusal_of_slots(subject: &str) -> Reply {
 
 fn error(message: &str) -> Reply {
     Reply::new(format!("-ERR {message}\r\n").as_bytes())
+}
+
+fn needs_other_shards(call: &Request<'_>) -> bool {
+    let command = call.name.split('|').next().unwrap_or_default();
+    !CATALOG_READS.contains(&command)
 }
 
 /// None for a command that Russet lacks.

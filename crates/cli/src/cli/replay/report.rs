@@ -25,6 +25,7 @@ const OTHER_COMMANDS: &str = "(other)";
 const ABORT_PREFIX: &str = "EXECABORT Transaction discarded because of: ";
 /// The remedies for the refusals that name none.
 const TRANSACTION_REMEDY: &str = "Send that command outside the transaction";
+const SCRIPT_REMEDY: &str = "Send that command outside the script";
 const SLOT_REMEDY: &str = "Use a hash tag or a pinned database";
 
 #[derive(Default)]
@@ -201,7 +202,13 @@ impl Report {
             let text = String::from_utf8_lossy(reply.text());
             let mut message = text.trim_start_matches(ABORT_PREFIX).trim_end_matches('.').to_owned();
             if !message.contains("Use ") && !message.contains("pinned") {
-                let remedy = if message.contains("transaction") { TRANSACTION_REMEDY } else { SLOT_REMEDY };
+                let remedy = if !message.contains("transaction") {
+                    SLOT_REMEDY
+                } else if message.contains("or a script") {
+                    SCRIPT_REMEDY
+                } else {
+                    TRANSACTION_REMEDY
+                };
                 message += &format!(". {remedy}");
             }
             Refusal { count: 0, line: request.line_number, message }

@@ -162,7 +162,15 @@ pub(super) fn is_missing_on_reference(Pair { reference, candidate }: &Pair<Reply
 
 /// Is this the reply of a cluster to a request that only a single server supports?
 pub(super) fn is_refusal(reply: &Reply) -> bool {
-    let causes = ["proxy port", "non local key", "same slot", "cluster mode", "Cluster mode"];
+    let causes = [
+        "proxy port",
+        "non local key",
+        "same slot",
+        "cluster mode",
+        "Cluster mode",
+        "In a cluster,",
+        "a pinned database",
+    ];
     reply.code() == b"CROSSSLOT" || causes.iter().any(|cause| reply.is_error_with(cause))
 }
 
