@@ -108,6 +108,16 @@ fn skipped_requests_and_their_transactions_get_the_ports_verdict() {
 }
 
 #[test]
+fn a_transaction_without_keys_gets_the_ports_verdict_whether_or_not_it_is_sent() {
+    for multi in ["a MULTI", ""] {
+        let site =
+            Site::of(&format!("{multi} \n a DBSIZE \n a EXEC \n {multi} \n a PING \n a CLIENT GETNAME \n a EXEC"));
+        let report = proxy_report(&site, &[], 1);
+        assert_eq!(report["commands"]["exec"]["refusal"]["count"], 1, "{report:#}");
+    }
+}
+
+#[test]
 fn a_recorded_command_that_the_candidate_lacks_is_a_difference() {
     // The script makes its call only on the recorded server.
     let site = Site::of("a PING \n a GRAPH.QUERY g q \n a OBJECT NOSUCH k \n a EVAL return 0 \n lua GRAPH.DELETE g");

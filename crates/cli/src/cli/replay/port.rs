@@ -36,7 +36,9 @@ pub(super) struct Footprint {
     slots: Slots,
     /// Whether a script or WATCH keeps the port from splitting the transaction.
     is_indivisible: bool,
-    /// The first command that cannot be in a transaction with keys.
+    /// Whether the client's node cannot execute the transaction by itself.
+    is_forwarded: bool,
+    /// The first command that cannot be in a forwarded transaction.
     unqueueable: Option<String>,
 }
 
@@ -94,6 +96,7 @@ impl Port {
     pub(super) fn add_to_transaction(&self, footprint: &mut Footprint, request: &Request<'_>) {
         let Some(route) = route(request) else { return };
         footprint.slots = self.slots(footprint.slots, &request.keys());
+        footprint.is_forwarded |= !matches!(route, Route::Local | Route::Anywhere);
         match route {
             Route::Script => footprint.is_indivisible = true,
             Route::Keys | Route::Split { .. } | Route::Blocking | Route::CacheGet | Route::Anywhere => {}
@@ -108,7 +111,7 @@ impl Port {
     pub(super) fn refusal_of_transaction(&self, footprint: &Footprint, watched: &[Key]) -> Option<Reply> {
         let slots = self.slots(footprint.slots, watched);
         if let Some(name) = &footprint.unqueueable
-            && slots != Slots::None
+            && (footprint.is_forwarded || !watched.is_empty())
         {
             return Some(error(&format!("'{name}' is not supported in a transaction on the proxy port")));
         }
