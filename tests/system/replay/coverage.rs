@@ -127,6 +127,16 @@ fn a_recorded_command_that_the_candidate_lacks_is_a_difference() {
 }
 
 #[test]
+fn an_error_that_only_mentions_an_unknown_command_is_compared_like_any_other() {
+    let site = Site::of(
+        "a EVAL error('unknown_command') 0 \n a EVAL return_{err='ERR_unknown_command_push'} 0 \n a JSON.DEBUG NOSUCH k",
+    );
+    let report = site.report("", 0);
+    assert_eq!(totals(&report), [3, 0, 0]);
+    assert_eq!(report["missing_commands"], json!({ "reference": [], "candidate": [] }));
+}
+
+#[test]
 fn the_report_lists_the_directives_that_the_cluster_needs() {
     let text = Site::of("a/1 SELECT 1 \n a/1 SET key 1 \n a/1 SELECT 99").text("--proxy", 0);
     assert!(text.contains("needs proxy-port, and:\n  cluster-databases 2\n"), "{text}");

@@ -150,8 +150,11 @@ fn judge_errors(Pair { reference, candidate }: &Pair<Reply>) -> Verdict {
     }
 }
 
+/// Is this the server's own error for a name that is not in its command table? Scripts and modules use similar words.
 fn is_unknown(reply: &Reply) -> bool {
-    reply.is_error_with("unknown command") || reply.is_error_with("unknown subcommand")
+    // Redis 6.2 quotes the name with backticks.
+    let beginnings = ["ERR unknown command '", "ERR unknown command `", "ERR unknown subcommand '"];
+    reply.is_error() && beginnings.iter().any(|beginning| reply.text().starts_with(beginning.as_bytes()))
 }
 
 /// Does the reference lack the request's command, or an option that the candidate accepts?
