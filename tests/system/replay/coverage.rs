@@ -192,6 +192,14 @@ fn the_report_says_what_the_recording_cannot_show() {
 }
 
 #[test]
+fn the_flags_of_unknown_scripts_are_a_blind_spot_on_the_proxy_port() {
+    for (script, is_listed) in [(format!("EVALSHA {UNKNOWN}"), true), ("EVAL return".to_owned(), false)] {
+        let report = proxy_report(&Site::of(&format!("a PING \n a {script} 1 a")), &[], 0);
+        assert_eq!(report["not_shown"].to_string().contains("no-cluster"), is_listed, "{report:#}");
+    }
+}
+
+#[test]
 fn resp3_applies_only_to_connections_that_began_earlier() {
     let site = Site::of("old GET key \n new AUTH (redacted) \n new HGET key field \n old RESET \n old LINDEX key 0");
     let renamings = [("GET", "STRLEN"), ("HGET", "HEXISTS"), ("LINDEX", "GETBIT")]

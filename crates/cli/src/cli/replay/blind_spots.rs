@@ -12,7 +12,7 @@ pub(super) struct BlindSpot {
     pub(super) text: String,
 }
 
-pub(super) fn list(arguments: &Arguments, census: &Census) -> Vec<BlindSpot> {
+pub(super) fn list(arguments: &Arguments, census: &Census, has_unknown_scripts: bool) -> Vec<BlindSpot> {
     let mut administration =
         "Administrative commands, which MONITOR omits, such as CONFIG, CLIENT LIST and CLIENT UNBLOCK.".to_owned();
     if arguments.proxy {
@@ -30,6 +30,11 @@ pub(super) fn list(arguments: &Arguments, census: &Census) -> Vec<BlindSpot> {
         let text = "Whether an application relies on order or atomicity across slots, as in a pipeline or MSET. The \
                     proxy port provides them only in a pinned database.";
         spots.push(BlindSpot { topic: "order-across-slots", text: text.to_owned() });
+    }
+    if arguments.proxy && has_unknown_scripts {
+        let text = "The flags of the unknown scripts and functions. The proxy port refuses those with no-cluster. Pass \
+                    their sources to --scripts.";
+        spots.push(BlindSpot { topic: "unknown-scripts", text: text.to_owned() });
     }
     spots
 }

@@ -251,7 +251,9 @@ impl Report {
         }
         let highest_db = self.highest_db.max(self.data.highest_db.into());
         let directives = directives::needed(&arguments.candidate_directive, arguments.database_count(), highest_db);
-        let blind_spots = blind_spots::list(arguments, &self.connections);
+        let has_unknown_scripts =
+            self.commands.values().any(|tally| tally.reasons.contains_key(Reason::UnknownScript.text()));
+        let blind_spots = blind_spots::list(arguments, &self.connections, has_unknown_scripts);
         let sections = [
             format!("{headline}\n{}", self.basis()),
             self.missing_commands(),
