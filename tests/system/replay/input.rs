@@ -34,6 +34,12 @@ fn any_other_line_is_an_error_that_does_not_quote_it() {
 }
 
 #[test]
+fn an_overlong_address_is_an_error() {
+    let text = Site::of(&format!("{} PING", "a".repeat(100_000))).text("", 2);
+    assert!(text.contains("line 2") && text.contains("address is too long"), "{text}");
+}
+
+#[test]
 fn the_messages_of_redis_cli_are_skipped_with_a_note() {
     let site = Site::new(&format!(
         "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe.\n\

@@ -8,6 +8,8 @@ use russet_core::config::words::split_words;
 
 /// The error for arguments whose quotes do not pair up.
 pub(super) const UNBALANCED: &str = "the arguments have unbalanced quotes";
+/// A replay remembers many addresses. The longest real one has the path of a Unix socket, of about 100 bytes.
+const ADDRESS_BYTES_MAX: usize = 256;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
@@ -34,6 +36,9 @@ pub(super) fn parse_line(text: &[u8]) -> Result<Option<Line>, &'static str> {
     // The address of an IPv6 client and the path of a Unix socket can contain brackets too.
     let (origin, command) = split_at_first(rest, b"] \"").ok_or("expected a quoted command after the client")?;
     let (db, client) = split_at_first(origin, b" ").ok_or("expected a database and a client")?;
+    if client.len() > ADDRESS_BYTES_MAX {
+        return Err("the client's address is too long");
+    }
     let db =
         str::from_utf8(db).ok().and_then(|db| db.parse().ok()).ok_or("the database is not a number below 65536")?;
     let quoted = &rest[rest.len() - command.len() - 1..];
