@@ -212,6 +212,23 @@ fn resp3_applies_only_to_connections_that_began_earlier() {
     }
 }
 
+/// redis-py sends CLIENT SETNAME before CLIENT SETINFO.
+#[test]
+fn a_handshake_may_follow_a_name_or_a_database() {
+    let site = Site::of(
+        "new CLIENT SETNAME web \n new/1 SELECT 1 \n new/1 CLIENT SETINFO LIB-NAME redis-py \n new/1 GET key
+         old/1 SELECT 1 \n old/1 HGET key field \n old/1 AUTH (redacted)",
+    );
+    site.write_server(
+        "--rename-command GET oldGET --rename-command STRLEN GET \
+         --rename-command HGET oldHGET --rename-command HEXISTS HGET",
+    );
+    let report = site.report("--candidate ./server --resp3", 1);
+    assert_eq!(report["connections"], json!({ "total": 2, "earlier": 1, "earlier_examples": ["old"] }));
+    let null = |command: &str| &report["commands"][command]["first_difference"]["reference"];
+    assert_eq!([null("get"), null("hget")], ["$-1\\r\\n", "_\\r\\n"]);
+}
+
 #[test]
 fn the_report_names_the_reference_and_the_recorded_commands_that_it_lacks() {
     let site = Site::of("a PING \n a STRLEN key \n a EVAL return 0 \n lua LLEN key");

@@ -36,6 +36,8 @@ pub(super) struct Client {
     /// Subscriptions have their own connections. A new client may get the address of a subscriber, and all clients of a
     /// Unix socket have one address.
     subscriber: Option<Pair<Link>>,
+    /// Whether the tool has switched `links` to RESP3.
+    is_upgraded: bool,
     last_use: u64,
 }
 
@@ -64,15 +66,17 @@ impl Clients {
             if self.by_address.len() == CLIENTS_MAX {
                 self.close_idlest()?;
             }
-            let mut links = connect(&self.targets)?;
-            if self.earlier_protocol == Proto::Resp3 && self.connections.began_earlier(address) {
-                links.reference.require(&[b"HELLO", b"3"])?;
-                links.candidate.require(&[b"HELLO", b"3"])?;
-            }
-            let client = Client { links, db: Some(0), watch: None, subscriber: None, last_use: 0 };
+            let links = connect(&self.targets)?;
+            let client = Client { links, db: Some(0), watch: None, subscriber: None, is_upgraded: false, last_use: 0 };
             self.by_address.insert(address.to_vec(), client);
         }
         let client = self.by_address.get_mut(address).expect("the client was added");
+        // A connection's first commands need not show that it began earlier.
+        if self.earlier_protocol == Proto::Resp3 && !client.is_upgraded && self.connections.began_earlier(address) {
+            client.links.reference.require(&[b"HELLO", b"3"])?;
+            client.links.candidate.require(&[b"HELLO", b"3"])?;
+            client.is_upgraded = true;
+        }
         self.use_count += 1;
         client.last_use = self.use_count;
         Ok(client)

@@ -20,6 +20,7 @@ pub(super) struct Connections {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Beginning {
+    Undecided,
     Recorded,
     Earlier,
 }
@@ -36,8 +37,12 @@ pub(super) struct Census {
 impl Connections {
     /// Call this for each request of a client, in the order of the recording.
     pub(super) fn note(&mut self, address: &[u8], request: &Request<'_>) {
-        if !self.beginnings.contains_key(address) {
-            self.add(address, request);
+        let known = self.beginnings.get(address).copied();
+        if known.is_none() {
+            self.add();
+        }
+        if matches!(known, None | Some(Beginning::Undecided)) {
+            self.decide(address, request);
         }
         // The next request from this address finds a connection in its initial state.
         if matches!(&*request.name, "quit" | "reset") {
@@ -49,24 +54,27 @@ impl Connections {
         self.beginnings.get(address) == Some(&Beginning::Earlier)
     }
 
-    fn add(&mut self, address: &[u8], first: &Request<'_>) {
+    fn add(&mut self) {
         if self.beginnings.len() == ADDRESSES_MAX {
             self.beginnings.clear();
         }
         self.census.total += 1;
-        if is_handshake(first) {
-            self.beginnings.insert(address.to_vec(), Beginning::Recorded);
+    }
+
+    fn decide(&mut self, address: &[u8], request: &Request<'_>) {
+        let beginning = match &*request.name {
+            "hello" | "auth" | "client|setinfo" => Beginning::Recorded,
+            // These can precede a handshake, but applications also send them on established connections.
+            "select" | "client|setname" => Beginning::Undecided,
+            _ => Beginning::Earlier,
+        };
+        self.beginnings.insert(address.to_vec(), beginning);
+        if beginning != Beginning::Earlier {
             return;
         }
-        self.beginnings.insert(address.to_vec(), Beginning::Earlier);
         self.census.earlier += 1;
         if self.census.earlier_examples.len() < EXAMPLES_MAX {
             self.census.earlier_examples.push(excerpt(address));
         }
     }
-}
-
-/// SELECT and CLIENT SETNAME do not count, because applications also send them on established connections.
-fn is_handshake(request: &Request<'_>) -> bool {
-    matches!(&*request.name, "hello" | "auth" | "client|setinfo")
 }
