@@ -78,7 +78,8 @@ fn a_script_cannot_query_other_shards_or_change_its_slot() {
 
     // The line of SELECT has the database after it.
     let site = Site::of(
-        "a/1 FCALL leaves 0 \n lua/0 select 0 \n a/0 FCALL enters 1 a \n lua/1 select 1 \n a/1 FCALL stays 0 \n lua/1 select 1
+        "a/1 FCALL leaves 0 \n lua/0 select 0 \n a/0 FCALL enters 1 a \n lua/1 select 1
+         a/1 FCALL stays 0 \n lua/1 select 1
          a/0 FCALL unpinned 1 a \n lua/2 select 2 \n a/0 FCALL publishes 0 \n lua/0 spublish news 1
          a/1 EVAL redis.call('select','0') 0",
     );
@@ -129,7 +130,8 @@ fn a_recorded_command_that_the_candidate_lacks_is_a_difference() {
 #[test]
 fn an_error_that_only_mentions_an_unknown_command_is_compared_like_any_other() {
     let site = Site::of(
-        "a EVAL error('unknown_command') 0 \n a EVAL return_{err='ERR_unknown_command_push'} 0 \n a JSON.DEBUG NOSUCH k",
+        "a EVAL error('unknown_command') 0 \n a EVAL return_{err='ERR_unknown_command_push'} 0
+         a JSON.DEBUG NOSUCH k",
     );
     let report = site.report("", 0);
     assert_eq!(totals(&report), [3, 0, 0]);
