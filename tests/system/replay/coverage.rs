@@ -193,6 +193,15 @@ fn the_report_says_what_the_recording_cannot_show() {
     }
 }
 
+/// A worker can wait in a BRPOP that the proxy port would refuse from before the recording until after it.
+#[test]
+fn blocked_connections_are_a_blind_spot_of_every_recording() {
+    for script in ["old PING", "new HELLO 3"] {
+        let text = prose(&Site::of(script).text("", 0));
+        assert!(text.contains("idle or blocked"), "{text}");
+    }
+}
+
 #[test]
 fn the_flags_of_unknown_scripts_are_a_blind_spot_on_the_proxy_port() {
     for (script, is_listed) in [(format!("EVALSHA {UNKNOWN}"), true), ("EVAL return".to_owned(), false)] {

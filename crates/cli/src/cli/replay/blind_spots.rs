@@ -21,8 +21,10 @@ pub(super) fn list(arguments: &Arguments, census: &Census, has_unknown_scripts: 
     }
     let configuration = "The server's users and directives, such as notify-keyspace-events, and the messages that \
                          subscribers receive.";
+    let silence = "The requests of connections that were idle or blocked throughout it, such as a worker's BRPOP.";
     let mut spots = vec![
         BlindSpot { topic: "earlier-connections", text: earlier_connections(arguments, census) },
+        BlindSpot { topic: "idle-connections", text: silence.to_owned() },
         BlindSpot { topic: "administrative-commands", text: administration },
         BlindSpot { topic: "configuration", text: configuration.to_owned() },
     ];
@@ -48,7 +50,7 @@ fn earlier_connections(arguments: &Arguments, census: &Census) -> String {
         text += " The proxy port refuses CLIENT TRACKING.";
     }
     if census.earlier == 0 {
-        return text + " All recorded connections have a handshake, but idle ones are not recorded.";
+        return text + " All recorded connections have a handshake.";
     }
     let connections = counted(census.total, "connection");
     let mut addresses = census.earlier_examples.join(", ");
