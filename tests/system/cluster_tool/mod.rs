@@ -25,6 +25,7 @@ mod restore_plan;
 mod restore_prefix;
 mod restore_window;
 mod round_trips;
+mod saved_files;
 mod scale;
 mod settings;
 mod zones;

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use russet_reactor::internal::is_dir_entered;
 
 use super::output::PathContext;
+use super::text_file;
 use crate::admin::{Result, bail};
 use crate::config::Directive;
 use crate::config::file::{self, ConfigFiles, Loaded, Role, Sources};
-use crate::config::words::quote_if_needed;
+use crate::config::words::{quote_if_needed, split_words};
 use crate::reactor::start::{PRODUCT, RealFiles};
 
 /// Loads a file and then the lines in `options`. The paths of the ACL file and of TLS files become absolute.
@@ -45,6 +46,29 @@ pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) ->
     Ok((loaded, files.entered))
 }
 
+/// The words of each line of one file in the format of redis.conf, with the directive's name in lower case. Comments and
+/// malformed lines are omitted.
+pub(super) fn lines(path: &Path) -> Result<Vec<Vec<Vec<u8>>>> {
+    let text = russet_core::internal::with_line_feeds(&text_file::read(path)?);
+    let mut lines = Vec::new();
+    for line in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.starts_with(b"#")) {
+        let Ok(mut words) = split_words(line) else { continue };
+        let Some(name) = words.first_mut() else { continue };
+        name.make_ascii_lowercase();
+        lines.push(words);
+    }
+    Ok(lines)
+}
+
+/// The last port that one of these directives enables in a file.
+pub(super) fn last_port(path: &Path, directives: &[&str]) -> Option<u16> {
+    lines(path).ok()?.iter().rev().find_map(|words| {
+        let [name, port] = &words[..] else { return None };
+        let port: u16 = str::from_utf8(port).ok()?.parse().ok()?;
+        (port != 0 && directives.iter().any(|directive| directive.as_bytes() == name)).then_some(port)
+    })
+}
+
 /// Sets a secret directive in a configuration file. The directive is moved to the end of the file, where it overrides
 /// included files. The file's owner and mode are kept.
 pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()> {
@@ -52,7 +76,7 @@ pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()
         let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
         word.and_then(Directive::find).is_none_or(|directive| directive.name() != name)
     };
-    let old = russet_core::internal::with_line_feeds(&fs::read(path).at(path)?);
+    let old = russet_core::internal::with_line_feeds(&text_file::read(path)?);
     let metadata = path.metadata().at(path)?;
     let kept: Vec<u8> = old.split_inclusive(|byte| *byte == b'\n').filter(is_other).flatten().copied().collect();
     if kept == old && metadata.mode() & 0o004 != 0 {

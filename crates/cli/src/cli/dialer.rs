@@ -13,13 +13,12 @@ use tokio::net::{TcpStream, UnixStream};
 use super::endpoint::Endpoint;
 use super::output::PathContext;
 use super::tls::TlsClient;
-use super::{config_file, local, secrets};
+use super::{config_file, local, secrets, text_file};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
 use crate::admin::{Error, ErrorKind, Fault, Result, TlsFault, bail};
 use crate::base::disk::reason;
-use crate::base::text::without_mark;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
 
@@ -172,8 +171,7 @@ fn password_from_environment() -> Option<OsString> {
 }
 
 pub(super) fn read_password_file(path: &Path) -> Result<Vec<u8>> {
-    let content = std::fs::read(path).at(path)?;
-    let mut password = without_mark(&content).map_err(|cause| format!("{}: {cause}", path.display()))?.to_vec();
+    let mut password = text_file::read(path)?;
     while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
     if password.is_empty() {
         bail!("{}: the password file is empty", path.display());

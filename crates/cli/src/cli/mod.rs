@@ -25,6 +25,7 @@ mod sentinel_login;
 mod session;
 mod signals;
 mod subcommands;
+mod text_file;
 mod tls;
 mod tools;
 

@@ -4,6 +4,7 @@ use std::io::{self, BufRead, Write};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
+use super::text_file;
 use crate::admin::Result;
 use crate::base::disk::reason;
 use crate::config::{Directive, Flags};
@@ -23,7 +24,7 @@ pub(super) fn ask(prompt: &str) -> Result<Vec<u8>> {
     };
     read().map_err(|error| format!("cannot read the password: {}", reason(&error)))?;
     while line.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
-    Ok(line)
+    Ok(text_file::start_of_input(&line)?.to_vec())
 }
 
 /// Hides the credentials in `message`, which may quote the command-line `arguments`. This also works if the arguments

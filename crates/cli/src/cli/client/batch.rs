@@ -12,13 +12,16 @@ use super::link::Link;
 use crate::admin::{Error, Result, bail};
 use crate::base::disk::reason;
 use crate::base::sha::hex;
-use crate::cli::output::{Outcome, PathContext, note};
+use crate::cli::output::{Outcome, note};
 use crate::cli::reply::{self, Reply, Token};
+use crate::cli::text_file;
 use crate::reactor::start::random_seed;
 use crate::resp::parser::split_args;
 
 /// How long `--pipe` waits for a reply after its input has ended. The input may have ended in the middle of a command.
 const PIPE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+/// The length of the longest byte-order mark that is recognized.
+const MARK_BYTES: u64 = 3;
 
 /// Commands that inspect or administer one node. In batch input, they run on the node that the operator specified.
 /// All other commands run on the node of the last redirection, as WAIT, MULTI and EVALSHA require.
@@ -71,12 +74,15 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
     let mut words: Vec<Vec<u8>> = arguments.command.iter().map(|word| word.as_bytes().to_vec()).collect();
     if let Some(path) = &arguments.eval {
         let key_count = words.iter().take_while(|word| *word != b",").count();
-        let head = [b"EVAL".to_vec(), std::fs::read(path).at(path)?, key_count.to_string().into_bytes()];
+        let head = [b"EVAL".to_vec(), text_file::read(path)?, key_count.to_string().into_bytes()];
         words = [&head, &words[..key_count], words.get(key_count + 1..).unwrap_or_default()].concat();
     }
     if arguments.append_input {
         let mut input = Vec::new();
         io::stdin().read_to_end(&mut input).map_err(input_error)?;
+        if loads_code(&words) {
+            input = text_file::start_of_input(&input)?.to_vec();
+        }
         words.push(input);
     }
     for round in 0..u64::try_from(arguments.repeat.unwrap_or(1)).unwrap_or(u64::MAX) {
@@ -90,12 +96,21 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
     Ok(())
 }
 
+/// Is the next argument the source of a script or a library? Any other argument is data, which must stay as it is.
+fn loads_code(words: &[Vec<u8>]) -> bool {
+    let [name, subcommand, ..] = words else { return false };
+    let is_container = name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function");
+    is_container && subcommand.eq_ignore_ascii_case(b"load")
+}
+
 /// Runs a command per line of standard input.
 pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
     let address = link.address.clone();
     let socket = link.dialer.unix_socket.clone();
     for (line, number) in io::stdin().lock().split(b'\n').zip(1u64..) {
-        let Some(words) = split_args(&line.map_err(input_error)?) else { bail!("line {number} has unbalanced quotes") };
+        let line = line.map_err(input_error)?;
+        let line = if number == 1 { text_file::start_of_input(&line)? } else { &line };
+        let Some(words) = split_args(line) else { bail!("line {number} has unbalanced quotes") };
         match words.first().map(|name| name.to_ascii_lowercase()).as_deref() {
             None => {}
             Some(b"quit" | b"exit") => break,
@@ -160,6 +175,9 @@ pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
     let mark = hex(&random_seed());
     let replies = std::cell::Cell::new(0u64);
     let send = async {
+        let mut start = Vec::new();
+        io::stdin().take(MARK_BYTES).read_to_end(&mut start).map_err(input_error)?;
+        writer.send(text_file::start_of_input(&start)?).await?;
         let mut buffer = vec![0; 64 << 10];
         while let length @ 1.. = io::stdin().read(&mut buffer).map_err(input_error)? {
             writer.send(&buffer[..length]).await?;

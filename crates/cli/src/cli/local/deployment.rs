@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::process;
 use crate::admin::{Result, bail};
 use crate::cli::output::{PathContext, counted};
+use crate::cli::text_file;
 use crate::cluster::BUS_PORT_DISTANCE;
 
 const SENTINEL_COUNT: u16 = 3;
@@ -115,7 +116,7 @@ impl Deployment {
         let mut stored = Vec::new();
         for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
             if path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse::<u16>().ok()).is_some() {
-                let layout = serde_json::from_slice::<Layout>(&fs::read(&path).at(&path)?);
+                let layout = serde_json::from_slice::<Layout>(&text_file::read(&path)?);
                 stored.push(layout.map_err(|error| format!("{}: {error}", path.display()))?.validate()?);
             }
         }
@@ -137,7 +138,7 @@ impl Deployment {
 
     /// The deployment whose shared configuration is this file.
     pub(super) fn of_config(path: &Path) -> Option<Deployment> {
-        let layout: Layout = serde_json::from_slice(&fs::read(path.with_extension("json")).ok()?).ok()?;
+        let layout: Layout = serde_json::from_slice(&text_file::read(&path.with_extension("json")).ok()?).ok()?;
         Some(Deployment { dir: path.parent()?.to_owned(), layout: layout.validate().ok()? })
     }
 

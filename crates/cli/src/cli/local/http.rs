@@ -7,6 +7,7 @@ use super::ports::reserve_any;
 use super::process;
 use crate::admin::Result;
 use crate::base::disk::reason;
+use crate::cli::config_file;
 use crate::cli::ping::own_address;
 use crate::cluster::BUS_PORT_DISTANCE;
 use crate::config::Config;
@@ -38,9 +39,7 @@ pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u1
 
 /// The HTTP URL of the node with the client port `port`, according to the configuration of its last start.
 pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
-    let text = std::fs::read_to_string(deployment.node_dir(port).join(process::CONFIG)).ok()?;
-    let port =
-        text.lines().rev().find_map(|line| line.strip_prefix("http-port ")?.parse().ok()).filter(|port| *port != 0)?;
+    let port = config_file::last_port(&deployment.node_dir(port).join(process::CONFIG), &["http-port"])?;
     let address = own_address(&Config { bind: config.http_bind.clone(), ..Config::default() }, port);
     Some(format!("{}://{address}/", if config.http_tls { "https" } else { "http" }))
 }

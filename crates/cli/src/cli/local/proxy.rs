@@ -7,6 +7,7 @@ use super::deployment::Deployment;
 use super::ports::reserve_any;
 use super::process;
 use crate::admin::Result;
+use crate::cli::config_file;
 use crate::cli::ping::own_address;
 use crate::cluster::BUS_PORT_DISTANCE;
 use crate::config::Config;
@@ -67,11 +68,7 @@ pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option
 }
 
 fn last_port(deployment: &Deployment, port: u16) -> Option<u16> {
-    let text = std::fs::read_to_string(deployment.node_dir(port).join(process::CONFIG)).ok()?;
-    let lines = text.lines().rev().filter_map(|line| line.split_once(' '));
-    lines
-        .filter(|(name, _)| DIRECTIVES.contains(name))
-        .find_map(|(_, port)| port.parse().ok().filter(|port| *port != 0))
+    config_file::last_port(&deployment.node_dir(port).join(process::CONFIG), &DIRECTIVES)
 }
 
 /// Whether the port is free on every address of `bind`. Other failures are left for the node to report, because they

@@ -9,7 +9,6 @@ use super::{edits, process, proxy};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
 use crate::cli::dialer::ConnectionOptions;
-use crate::cli::output::PathContext;
 use crate::cli::ping::own_address;
 use crate::cli::{check_config, config_file};
 use crate::config::file::{Loaded, Role, parse_command_line};
@@ -183,8 +182,13 @@ pub(super) fn for_node(
     let path = deployment.node_dir(port).join(process::CONFIG);
     let master = format!("{} {}", own_address(config, port).host, layout.server_port);
     if path.exists() {
-        let is_role = |line: &&[u8]| line.starts_with(b"replicaof ") || line.starts_with(b"sentinel ");
-        text.extend(std::fs::read(&path).at(&path)?.split_inclusive(|byte| *byte == b'\n').filter(is_role).flatten());
+        for words in config_file::lines(&path)? {
+            if matches!(&words[0][..], b"replicaof" | b"slaveof" | b"sentinel") {
+                let quoted: Vec<Vec<u8>> = words.iter().map(|word| quote_if_needed(word)).collect();
+                text.extend(quoted.join(&b' '));
+                text.push(b'\n');
+            }
+        }
     } else if role == Role::Sentinel {
         for (option, value) in [
             ("monitor", format!("{master} 2").as_str()),

@@ -1,5 +1,7 @@
 //! Finds a target that would overwrite the files of another server.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::Arguments;
@@ -10,6 +12,7 @@ use crate::admin::client::Fields;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
+use crate::cli::config_file;
 use crate::cli::session::{Session, concurrently, require_rewritable_users};
 
 pub(super) struct Files<'a> {
@@ -92,14 +95,13 @@ impl Files<'_> {
     /// Whether this file is the server's configuration file, or is included by it.
     fn reads(&self, file: &Path) -> bool {
         let Some(own) = self.config_file() else { return false };
-        let text = (self.host.is_none() && own.is_file())
-            .then(|| std::fs::read_to_string(&own).ok())
-            .flatten()
-            .unwrap_or_default();
-        let mut included = text.lines().filter_map(|line| line.trim().strip_prefix("include "));
-        own == file
-            || included
-                .any(|path| self.resolve(Path::new(path.trim_matches([' ', '"', '\'']))).as_deref() == Some(file))
+        let is_readable = self.host.is_none() && own.is_file();
+        let lines = if is_readable { config_file::lines(&own).unwrap_or_default() } else { Vec::new() };
+        let includes_file = |words: &Vec<Vec<u8>>| {
+            let [name, path] = &words[..] else { return false };
+            name == b"include" && self.resolve(Path::new(OsStr::from_bytes(path))).as_deref() == Some(file)
+        };
+        own == file || lines.iter().any(includes_file)
     }
 
     fn resolve(&self, name: &Path) -> Option<PathBuf> {

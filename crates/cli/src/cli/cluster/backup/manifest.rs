@@ -19,6 +19,7 @@ use crate::base::sha::hex;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::cluster::rdb_file;
 use crate::cli::output::PathContext;
+use crate::cli::text_file;
 use crate::cluster::slots::SlotSet;
 
 pub(crate) const NAME: &str = "manifest.json";
@@ -84,7 +85,7 @@ impl Backup {
             version: u32,
         }
         let path = dir.join(NAME);
-        let bytes = fs::read(&path).at(&path)?;
+        let bytes = text_file::read(&path)?;
         let path = path.display();
         let invalid = |error| format!("{path} is not a valid manifest: {error}");
         let Header { version } = serde_json::from_slice(&bytes).map_err(invalid)?;

@@ -21,6 +21,7 @@ use crate::admin::Result;
 use crate::admin::survey::{Node, Survey};
 use crate::cli::output::{PathContext, counted, note};
 use crate::cli::session::Deadline;
+use crate::cli::text_file;
 
 const LABEL_NAME: &str = "schedule.json";
 const NAME_BYTES_MAX: usize = 64;
@@ -191,7 +192,7 @@ impl<'a> Schedule<'a> {
 
 impl Label {
     pub(super) fn read(dir: &Path) -> Option<Label> {
-        let bytes = fs::read(dir.join(LABEL_NAME)).ok()?;
+        let bytes = text_file::read(&dir.join(LABEL_NAME)).ok()?;
         serde_json::from_slice(&bytes).ok()
     }
 }

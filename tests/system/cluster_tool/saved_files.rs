@@ -1,0 +1,115 @@
+//! The files that the tools read, in the forms in which editors save them.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+
+use super::harness::{Lab, RUSSET, expect};
+use super::migrate::start;
+
+const MARK: &str = "\u{feff}";
+
+/// The text with a byte-order mark, CRLF, and no final newline.
+fn as_on_windows(text: &str) -> String {
+    format!("{MARK}{}", text.trim_end().replace('\n', "\r\n"))
+}
+
+fn resave(lab: &Lab, name: &str) {
+    let path = lab.dir.join(name);
+    fs::write(&path, as_on_windows(&fs::read_to_string(&path).expect(name))).expect(name);
+}
+
+fn input(lab: &Lab, content: impl AsRef<[u8]>) -> File {
+    let path = lab.dir.join("input");
+    fs::write(&path, content).and_then(|()| File::open(&path)).expect("a file")
+}
+
+#[test]
+fn the_client_reads_commands_scripts_and_passwords() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "user shop on >secret +ping");
+    let run = |options: &str, text: &str, expected: &str| {
+        expect(lab.tool(&format!("cli @0 {options}")).stdin(input(&lab, as_on_windows(text))), 0, expected);
+    };
+    run("", "INCR n\nINCR n", "1\n2\n");
+    run("--pipe", "INCR n\nINCR n", "errors: 0, replies: 2");
+    run("--eval input", "#!lua\nlocal n = 40\nreturn n + 2", "42");
+    run("-e -x SCRIPT LOAD", "return 1", "");
+    run("-e -x FUNCTION LOAD", "#!lua name=shop\nredis.register_function('f', function() return 1 end)", "shop");
+    run("--user shop --askpass PING", "secret", "PONG");
+    run("-x SET data", "a\nb", "OK");
+    assert_eq!(lab.call::<String>(0, "GET data"), as_on_windows("a\nb"));
+
+    let wide: Vec<u8> = as_on_windows("INCR n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for options in ["", "--pipe", "--eval input", "--askpass PING"] {
+        expect(lab.tool(&format!("cli @0 {options}")).stdin(input(&lab, &wide)), 1, "UTF-16");
+    }
+    expect(lab.tool("cli @0 --pipe").stdin(input(&lab, "")), 0, "errors: 0, replies: 0");
+}
+
+#[test]
+fn a_rotation_takes_no_mark_for_a_password_and_leaves_no_old_one() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "cluster-enabled yes\nrequirepass old");
+    lab.ok("cluster create @0 -a old --yes --wait 60");
+    let path = lab.dir.join("tool.conf");
+    fs::write(&path, as_on_windows("requirepass old\ntimeout 0")).expect("a file");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("a mode");
+    for step in ["", "--revoke-old"] {
+        let mut rotate = lab.tool(&format!("cluster rotate-password @0 --config tool.conf --yes {step}"));
+        expect(rotate.stdin(input(&lab, format!("{MARK}new\r\n"))), 0, "");
+    }
+    lab.ok("ping @0 -a new");
+    assert_eq!(fs::read_to_string(&path).expect("a file"), "timeout 0\nrequirepass new\n");
+}
+
+#[test]
+fn a_backup_keeps_its_manifest_and_its_schedule() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "");
+    lab.call::<()>(0, "SET a 1");
+    let back_up = || lab.ok("cluster backup @0 backups --keep 1");
+    let names = || -> Vec<String> {
+        let entries = fs::read_dir(lab.dir.join("backups")).expect("a directory").flatten();
+        let dirs = entries.filter(|entry| entry.path().join("manifest.json").exists() && !entry.path().is_symlink());
+        dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    };
+    back_up();
+    let first = names().remove(0);
+    resave(&lab, &format!("backups/{first}/manifest.json"));
+    resave(&lab, &format!("backups/{first}/schedule.json"));
+    lab.ok(&format!("cluster restore @1 backups/{first} --yes"));
+    assert_eq!(lab.call::<u32>(1, "GET a"), 1);
+    back_up();
+    assert!(!names().contains(&first), "the schedule no longer owns {first}");
+}
+
+#[test]
+fn a_migration_notices_an_included_file() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "");
+    let text = as_on_windows(&format!("INCLUDE\t../0/server.conf\nport {}\n# caf", lab.port(1)));
+    fs::create_dir(lab.dir.join("1")).expect("a directory");
+    // The comment ends in Latin-1.
+    fs::write(lab.dir.join("1/server.conf"), [text.as_bytes(), b"\xe9"].concat()).expect("a file");
+    let mut server = lab.tool("server.conf");
+    server.current_dir(lab.dir.join("1"));
+    lab.launch(1, server);
+    lab.ok("ping @1 --wait 60");
+    lab.fails("migrate @0 @1 --dry-run", "0/server.conf");
+}
+
+#[test]
+fn a_local_replica_keeps_its_role() {
+    let lab = Lab::new();
+    lab.ok("sentinel local start --port @0 --server-port @3 --replicas 1");
+    lab.ok("sentinel local stop");
+    let name = format!(".sentinel/{}/node.conf", lab.port(4));
+    let text = fs::read_to_string(lab.dir.join(&name)).expect("a file");
+    let mut lines: Vec<&str> = text.lines().collect();
+    lines.sort_by_key(|line| !line.starts_with("replicaof "));
+    fs::write(lab.dir.join(&name), as_on_windows(&lines.join("\n"))).expect("a file");
+    resave(&lab, &format!(".sentinel/{}/node.conf", lab.port(0)));
+    resave(&lab, &format!(".sentinel/{}.json", lab.port(0)));
+    lab.ok("sentinel local start");
+    assert!(lab.call::<String>(4, "INFO replication").contains("role:slave"));
+}
