@@ -17,10 +17,10 @@ fn kubernetes(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "deploy/kubernetes", name].iter().collect()
 }
 
-/// Runs a script of the pods, with the password file of the manifests.
-fn run(script: &str, port: u16, arguments: &[String]) -> Output {
+/// Runs a script of the pods.
+fn run(script: &str, password_file: &str, port: u16, arguments: &[String]) -> Output {
     let mut command = Command::new("bash");
-    command.env("PASSWORD_FILE", kubernetes("password.conf")).env("PORT", port.to_string());
+    command.env("PASSWORD_FILE", password_file).env("PORT", port.to_string());
     command.arg(kubernetes(script)).args(arguments).output().expect("a shell")
 }
 
@@ -553,19 +553,46 @@ fn check_schemas(files: &[PathBuf], resource_count: usize) {
 
 #[test]
 fn six_new_nodes_become_a_cluster_once_and_are_ready() {
-    let password = kubernetes("password.conf").display().to_string();
+    // The password file of the manifests, without its comments, as an editor on Windows saves it.
+    let original = std::fs::read_to_string(kubernetes("password.conf")).expect("a file");
+    let mut lines: Vec<&str> = original.lines().filter(|line| !line.starts_with('#')).collect();
+    lines.sort_by_key(|line| !line.starts_with("requirepass"));
+    let password = private_dir("scripts").join("password.conf").display().to_string();
+    std::fs::write(&password, format!("\u{feff}{}\r\n", lines.join("\r\n"))).expect("a file");
     let options = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--include", &password];
     let options = [&options[..], &["--cluster-bus-require-auth", "yes"]].concat();
     let nodes: Vec<Server> = (0..6).map(|_| Server::start(env!("CARGO_BIN_EXE_russet"), &options)).collect();
     let addresses: Vec<String> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
     for said in ["A cluster of 3 masters and 3 replicas.\n", "The nodes are a cluster already.\n"] {
-        let made = run("create", 0, &addresses);
+        let made = run("create", &password, 0, &addresses);
         let errors = String::from_utf8_lossy(&made.stderr).into_owned();
         assert_eq!(String::from_utf8_lossy(&made.stdout), said, "{errors}");
     }
     for node in &nodes {
         wait_until(&format!("the node at port {} is ready", node.port()), || {
-            run("ready", node.port(), &[]).status.success()
+            run("ready", &password, node.port(), &[]).status.success()
         });
     }
+}
+
+#[test]
+fn a_sentinel_of_the_chart_finds_the_password_after_a_byte_order_mark() {
+    let dir = private_dir("sentinel");
+    let script = include_str!("../../deploy/helm/russet/files/start-sentinel");
+    let script = script.replace("/etc/russet/", "").replace("/data/", "").replace("exec russet --sentinel", "cat");
+    for (name, content) in [
+        ("sentinel.conf", "sentinel monitor cache 10.0.0.1 6379 2\n"),
+        ("node/sentinel.conf", ""),
+        ("secret/password.conf", "\u{feff}masterauth secret\r\n"),
+    ] {
+        std::fs::write(dir.join(name), content).expect("a file");
+    }
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script]).current_dir(&dir).envs([
+        ("POD_HOST", "pod"),
+        ("MASTER_NAME", "cache"),
+        ("QUORUM", "2"),
+    ]);
+    let config = stdout_of(&mut shell);
+    assert!(config.contains("sentinel auth-pass cache secret"), "{config}");
 }
