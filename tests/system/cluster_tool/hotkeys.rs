@@ -1,5 +1,7 @@
 //! `russet cluster hotkeys` under loads whose hot keys and busy shards are known.
 
+use std::io::{BufReader, Write};
+use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -175,4 +177,84 @@ fn redis_is_measured_if_it_has_sessions_and_otherwise_reported_as_unknown() {
         assert_eq!(output.status.success(), source == "session");
         assert_eq!(report["by_net_bytes"][0]["key"] == "sale", source == "session", "{report}");
     }
+}
+
+#[test]
+fn a_proxy_port_leads_to_the_whole_cluster() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--proxy-port @3");
+    lab.start(1, RUSSET, "");
+    lab.start(2, RUSSET, "");
+    lab.ok("cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
+    // This key belongs to the last master.
+    let add = |pipeline: &mut ClusterPipeline, _| _ = pipeline.get("{a}sale");
+    let report = under_load(&lab, add, || lab.json("cluster hotkeys @3 --seconds 1"));
+    assert_eq!(report["by_net_bytes"][0]["key"], "{a}sale", "{report}");
+    assert_eq!(report["shards"].as_array().map(Vec::len), Some(3));
+    lab.fill(30, "value");
+    assert_eq!(lab.json("cluster backup @3 backup --wait 5")["keys"], 30);
+
+    lab.call::<()>(0, "CONFIG SET port 0");
+    lab.fails("cluster hotkeys @3", "is the proxy port of a cluster; give the ordinary port");
+}
+
+#[test]
+fn a_measurement_outlasts_the_servers_timeout() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no --timeout 1 --proxy-port @1");
+    lab.ok("ping @0 --wait 55");
+    // Outside a cluster, the proxy port is an ordinary port.
+    let report = lab.json("cluster hotkeys @1 --seconds 3");
+    assert_eq!(report["nodes"][0]["source"], "session", "{report}");
+    assert_eq!(report["nodes"][0]["address"], format!("127.0.0.1:{}", lab.port(1)));
+    assert!(!has_session(&lab, 0));
+}
+
+/// Imitates Valkey 9.2 as its manual describes it. Returns the port.
+fn valkey_with_window(window: &'static str, duration_ms: u32) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let info = format!("valkey_version:9.2.0\r\nrole:master\r\nhotkeys_last_window_duration_ms:{duration_ms}\r\n");
+    let serve = move |stream: std::net::TcpStream| {
+        let mut reader = BufReader::new(&stream);
+        let mut parser = redis::Parser::new();
+        while let Ok(request) = parser.parse_value(&mut reader) {
+            let words: Vec<String> = redis::from_redis_value(request).expect("a command");
+            let reply = match words.join(" ").as_str() {
+                "HOTKEYS GET" => window.to_owned(),
+                _ if words[0] == "INFO" => format!("${}\r\n{info}\r\n", info.len()),
+                _ => "-ERR unknown command\r\n".to_owned(),
+            };
+            (&stream).write_all(reply.as_bytes()).expect("a reply");
+        }
+    };
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream));
+        }
+    });
+    port
+}
+
+#[test]
+fn the_request_rates_of_valkey_are_used_if_its_detection_is_enabled() {
+    const WINDOW: &str = "*2\r\n*6\r\n+key\r\n+sale\r\n+db\r\n:0\r\n+qps\r\n:9000\r\n\
+                          *6\r\n+key\r\n+other\r\n+db\r\n:0\r\n+qps\r\n:200\r\n";
+    let lab = &Lab::new();
+    let cases = [
+        (WINDOW, 1000, 0, "The key \"sale\" is hot"),
+        ("*0\r\n", 1000, 0, "No key or shard stands out"),
+        ("*0\r\n", 0, 1, "hotkeys-top-k"),
+    ];
+    std::thread::scope(|scope| {
+        for (window, duration_ms, exit_code, text) in cases {
+            scope.spawn(move || {
+                let port = valkey_with_window(window, duration_ms);
+                let report = expect(&mut lab.tool(&format!("cluster hotkeys {port} --seconds 1")), exit_code, text);
+                assert!(!report.contains("RESET"), "{report}");
+                assert!(!report.contains("\"other\" is hot"), "{report}");
+            });
+        }
+    });
 }

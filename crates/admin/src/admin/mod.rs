@@ -12,6 +12,7 @@ pub mod group;
 pub mod migration;
 pub mod peer_access;
 pub mod placement;
+pub mod proxy_port;
 pub mod settings;
 pub mod status;
 pub mod successor;

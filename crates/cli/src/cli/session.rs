@@ -14,6 +14,7 @@ use super::output::{Outcome, note};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::proxy_port::{is_proxy_port, ordinary_port};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, ErrorKind, Fault, Result, bail};
 use crate::config::Config;
@@ -123,6 +124,16 @@ impl Session<'_> {
             bail!("{address} is a sentinel; give the address of its master");
         }
         Ok(node.is_standalone().then(|| Survey { nodes: vec![node] }))
+    }
+
+    /// The node's ordinary port if `address` is the proxy port of a cluster, and otherwise `address` itself.
+    pub(super) async fn bypass_proxy(&self, address: &Address) -> Result<Address> {
+        let node = Node::query_any(&self.client, address).await?;
+        if !is_proxy_port(&self.client, &node).await {
+            return Ok(address.clone());
+        }
+        let listener = if self.dialer.uses_tls() { "tls" } else { "tcp" };
+        ordinary_port(&self.client, address, listener).await
     }
 
     /// Surveys the cluster until `obstacle` finds nothing to wait for. The time limit is suspended while a node loads data,

@@ -285,6 +285,7 @@ fn require_slots(survey: Survey, seed: &Address) -> Result<Survey> {
 }
 
 async fn survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    let seed = &session.bypass_proxy(seed).await?;
     match session.survey_standalone(seed).await? {
         Some(survey) => Ok(survey),
         None => session.survey(seed).await,

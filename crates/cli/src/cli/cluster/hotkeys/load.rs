@@ -7,16 +7,16 @@ use crate::admin::address::Address;
 
 /// The length of each ranking.
 const LISTED_KEYS: usize = 10;
-/// A hot key takes this share of its shard's network bytes or CPU time.
+/// A hot key takes this share of its shard's network bytes, CPU time or requests.
 const HOT_SHARE: f64 = 0.1;
 /// Below these rates, a key needs no remedy.
-const HOT_COST_MIN: Cost = Cost { net_bytes: 10_000.0, cpu_us: 50_000.0 };
+const HOT_COST_MIN: Cost = Cost { net_bytes: 10_000.0, cpu_us: 50_000.0, requests: 100.0 };
 /// A busy shard uses this many times as much of a resource as a typical other shard.
 const BUSY_FACTOR: f64 = 2.0;
 
 pub(super) struct Load {
     pub(super) shards: Vec<Shard>,
-    /// The keys of both rankings, and all hot keys.
+    /// The keys of the rankings, and all hot keys.
     pub(super) keys: Vec<Key>,
 }
 
@@ -42,6 +42,7 @@ pub(super) struct Key {
     /// The shares of the shard's cost, from 0 to 1.
     pub(super) net_share: f64,
     pub(super) cpu_share: f64,
+    pub(super) request_share: f64,
     pub(super) is_hot: bool,
     pub(super) value_bytes: Option<u64>,
 }
@@ -130,7 +131,7 @@ impl Load {
             keys.extend(shard.keys.iter().map(|(name, cost)| Key::new(name, *cost, index, shard)));
         }
         let mut load = Load { shards, keys };
-        let listed = load.by_net_bytes().into_iter().chain(load.by_cpu_time());
+        let listed = load.by_net_bytes().into_iter().chain(load.by_cpu_time()).chain(load.by_requests());
         let listed: Vec<(usize, Vec<u8>)> = listed.map(|key| (key.shard, key.name.clone())).collect();
         let is_listed = |key: &Key| listed.iter().any(|(shard, name)| key.shard == *shard && key.name == *name);
         load.keys.retain(|key| key.is_hot || is_listed(key));
@@ -144,6 +145,10 @@ impl Load {
 
     pub(super) fn by_cpu_time(&self) -> Vec<&Key> {
         self.ranking(|cost| cost.cpu_us)
+    }
+
+    pub(super) fn by_requests(&self) -> Vec<&Key> {
+        self.ranking(|cost| cost.requests)
     }
 
     fn ranking(&self, amount: fn(&Cost) -> f64) -> Vec<&Key> {
@@ -240,9 +245,11 @@ impl Key {
     fn new(name: &[u8], cost: Cost, index: usize, shard: &Shard) -> Key {
         let net_share = share(cost.net_bytes, shard.total.net_bytes);
         let cpu_share = share(cost.cpu_us, shard.total.cpu_us);
+        let request_share = share(cost.requests, shard.total.requests);
         let is_hot = (net_share >= HOT_SHARE && cost.net_bytes >= HOT_COST_MIN.net_bytes)
-            || (cpu_share >= HOT_SHARE && cost.cpu_us >= HOT_COST_MIN.cpu_us);
-        Key { name: name.to_vec(), shard: index, cost, net_share, cpu_share, is_hot, value_bytes: None }
+            || (cpu_share >= HOT_SHARE && cost.cpu_us >= HOT_COST_MIN.cpu_us)
+            || (request_share >= HOT_SHARE && cost.requests >= HOT_COST_MIN.requests);
+        Key { name: name.to_vec(), shard: index, cost, net_share, cpu_share, request_share, is_hot, value_bytes: None }
     }
 
     fn share_of(&self, resource: Resource) -> f64 {
@@ -264,6 +271,7 @@ pub(super) fn share(part: f64, whole: f64) -> f64 {
 fn add_cost(sum: &mut Cost, more: Cost) {
     sum.net_bytes += more.net_bytes;
     sum.cpu_us += more.cpu_us;
+    sum.requests += more.requests;
 }
 
 #[cfg(test)]
@@ -273,7 +281,8 @@ mod tests {
 
     /// Each request costs 100 bytes and 1 µs. `key_requests` are those of the shard's one listed key.
     fn shard(reads: u32, writes: u32, key_requests: u32) -> Shard {
-        let cost = |requests: u32| Cost { net_bytes: 100.0 * f64::from(requests), cpu_us: requests.into() };
+        let cost =
+            |requests: u32| Cost { net_bytes: 100.0 * f64::from(requests), cpu_us: requests.into(), requests: 0.0 };
         let mut shard = Shard::new(Address::loopback(1), 100);
         shard.has_master = true;
         shard.total = cost(reads + writes);
@@ -311,7 +320,7 @@ mod tests {
     #[test]
     fn a_key_that_stands_out_only_by_its_time_is_not_blamed_for_the_requests() {
         let mut preempted = shard(25_000, 5000, 10);
-        preempted.keys.insert(b"delayed".to_vec(), Cost { net_bytes: 0.0, cpu_us: 50_000.0 });
+        preempted.keys.insert(b"delayed".to_vec(), Cost { cpu_us: 50_000.0, ..Cost::default() });
         preempted.total.cpu_us += 50_000.0;
         assert_eq!(beside_two_even_shards(preempted).cause(0, Resource::Requests), Cause::ManyKeys);
     }

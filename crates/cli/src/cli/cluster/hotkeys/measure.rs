@@ -1,5 +1,5 @@
-//! Measures one node: its keys by a `HOTKEYS` session, or else by `INFO hotkeys`, and its whole load by two
-//! readings of `INFO`.
+//! Measures one node: its keys by a `HOTKEYS` session, by Valkey's `HOTKEYS GET`, or else by `INFO hotkeys`, and its
+//! whole load by two readings of `INFO`.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -9,7 +9,7 @@ use futures_util::future::select;
 
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result};
 use crate::cli::signals::Interruption;
@@ -20,6 +20,7 @@ use crate::spec::Flags;
 /// More keys than the report lists, so that a key is rarely cut off on only some nodes of its shard.
 const KEYS_PER_NODE: &str = "32";
 const STATISTICS: &[&str] = &["INFO", "stats", "commandstats", "keyspace"];
+const HOTKEYS_INFO: &[&str] = &["INFO", "hotkeys"];
 const GET: &[&str] = &["HOTKEYS", "GET"];
 
 pub(super) struct Meter<'a> {
@@ -66,10 +67,14 @@ pub(super) struct Commands {
 pub(super) struct Cost {
     pub(super) net_bytes: f64,
     pub(super) cpu_us: f64,
+    /// Only `Source::Window` has this figure.
+    pub(super) requests: f64,
 }
 
 pub(super) enum Source {
     Session,
+    /// The last window of Valkey's continuous detection, which has only request rates.
+    Window,
     /// The samples of `INFO hotkeys`, which lack CPU times.
     Info(Obstacle),
     /// The node's keys are unknown.
@@ -84,21 +89,25 @@ pub(super) enum Obstacle {
     RemovedSession,
     NoPermission,
     Unsupported,
+    /// The server detects hot keys continuously instead, if that is enabled.
+    ContinuousDetection,
 }
 
 impl Meter<'_> {
     pub(super) async fn measure(&self, node: &Node) -> Result<Measurement> {
-        let mut connection = self.client.connect(&node.address).await?;
-        let before = Fields::parse(&connection.call(STATISTICS).await?);
+        // The client replaces its connection if the server's `timeout` closes it during the measurement.
+        let client = self.client;
+        let address = &node.address;
+        let before = client.fields(address, STATISTICS).await?;
         let started_at = Instant::now();
-        let session = self.start(&mut connection).await?;
+        let session = self.start(address).await?;
         select(pin!(tokio::time::sleep(self.duration)), pin!(self.interruption.wait())).await;
         let results = match session {
-            Ok(start_time) => finish(&mut connection, start_time).await.map_err(with_cleanup_hint)?,
+            Ok(start_time) => finish(client, address, start_time).await.map_err(with_cleanup_hint)?,
             Err(obstacle) => Err(obstacle),
         };
         let seconds = started_at.elapsed().as_secs_f64();
-        let after = Fields::parse(&connection.call(STATISTICS).await?);
+        let after = client.fields(address, STATISTICS).await?;
 
         let is_master = node.member.is_master();
         let mut activity = self.activity(&before, &after, seconds);
@@ -118,24 +127,27 @@ impl Meter<'_> {
         };
         match results {
             Ok(results) => measurement.add_session(&results),
-            Err(obstacle) => {
-                measurement.add_info(&Fields::parse(&connection.call(&["INFO", "hotkeys"]).await?), obstacle)
+            Err(Obstacle::ContinuousDetection) => {
+                let [window, info] = client.pipeline(address, [GET, HOTKEYS_INFO]).await?;
+                measurement.add_window(&window?, &Fields::parse(&info?));
             }
+            Err(obstacle) => measurement.add_info(&client.fields(address, HOTKEYS_INFO).await?, obstacle),
         }
         Ok(measurement)
     }
 
     /// Returns the start time of the new session, which identifies it. `START` would discard the results of a finished
     /// session, so it is sent only to a node that has none.
-    async fn start(&self, connection: &mut Connection) -> Result<std::result::Result<u64, Obstacle>> {
-        match connection.call(GET).await {
+    async fn start(&self, address: &Address) -> Result<std::result::Result<u64, Obstacle>> {
+        match self.client.call(address, GET).await {
             Ok(Frame::Null) => {}
+            Ok(other) if field(&other, "tracking-active").is_none() => return Ok(Err(Obstacle::ContinuousDetection)),
             Ok(other) => return Ok(Err(foreign_session(&other))),
             Err(error) => return refusal(error).map(Err),
         }
         let seconds = self.duration.as_secs().to_string();
         let start = ["HOTKEYS", "START", "METRICS", "2", "CPU", "NET", "COUNT", KEYS_PER_NODE, "DURATION", &seconds];
-        let [started, session] = connection.pipeline([&start, GET]).await?;
+        let [started, session] = self.client.pipeline(address, [&start, GET]).await?;
         match started {
             Ok(_) => Ok(Ok(start_time(&session.map_err(with_cleanup_hint)?))),
             Err(error) if error.reply().contains("already in progress") => Ok(Err(Obstacle::RunningSession)),
@@ -179,8 +191,12 @@ fn is_database(field: &str) -> bool {
 }
 
 /// Reads and removes the session that began at `own_start_time`. Any other session is left as it is.
-async fn finish(connection: &mut Connection, own_start_time: u64) -> Result<std::result::Result<Frame, Obstacle>> {
-    let reply = connection.call(GET).await?;
+async fn finish(
+    client: &Client,
+    address: &Address,
+    own_start_time: u64,
+) -> Result<std::result::Result<Frame, Obstacle>> {
+    let reply = client.call(address, GET).await?;
     if matches!(reply, Frame::Null) {
         return Ok(Err(Obstacle::RemovedSession));
     }
@@ -188,9 +204,9 @@ async fn finish(connection: &mut Connection, own_start_time: u64) -> Result<std:
         return Ok(Err(foreign_session(&reply)));
     }
     if number(&reply, "tracking-active") == 1 {
-        connection.call(&["HOTKEYS", "STOP"]).await?;
+        client.call(address, &["HOTKEYS", "STOP"]).await?;
     }
-    match connection.call(&["HOTKEYS", "RESET"]).await {
+    match client.call(address, &["HOTKEYS", "RESET"]).await {
         // Another session has replaced this one meanwhile.
         Err(error) if error.reply().contains("in progress") => {}
         result => drop(result?),
@@ -253,6 +269,24 @@ impl Measurement {
         self.total.cpu_us = number(results, "all-commands-all-slots-us") as f64 / seconds;
     }
 
+    fn add_window(&mut self, window: &Frame, info: &Fields) {
+        // An empty list means that no key was used only if a window has been completed.
+        if window.elements().is_empty() && info.number("hotkeys_last_window_duration_ms") == 0 {
+            self.source = Source::Nothing(Obstacle::ContinuousDetection);
+            return;
+        }
+        self.source = Source::Window;
+        for entry in window.elements() {
+            let Some(name) = entry.field("key") else { continue };
+            let requests = entry.field("qps").map_or(0, FrameExt::count) as f64;
+            let cost = self.keys.entry(name.bytes().to_vec()).or_default();
+            cost.requests = cost.requests.max(requests);
+        }
+        // The window may be busier than the measurement, and a request may name several keys.
+        let listed: f64 = self.keys.values().map(|cost| cost.requests).sum();
+        self.total.requests = listed.max(self.activity.reads.calls + self.activity.writes.calls);
+    }
+
     fn add_info(&mut self, info: &Fields, obstacle: Obstacle) {
         if info.number("hotkeys_tracking") == 0 {
             self.source = Source::Nothing(obstacle);
@@ -269,7 +303,7 @@ impl Measurement {
             if self.keys.is_empty() && percent > 0.0 {
                 self.total.net_bytes = net_bytes * 100.0 / percent;
             }
-            self.keys.entry(name).or_insert(Cost { net_bytes, cpu_us: 0.0 });
+            self.keys.entry(name).or_insert(Cost { net_bytes, ..Cost::default() });
         }
     }
 }

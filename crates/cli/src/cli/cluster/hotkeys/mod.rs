@@ -36,7 +36,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if session.options.dry_run {
         bail!("russet cluster hotkeys does not support --dry-run");
     }
-    let seed = arguments.seed.address();
+    let seed = &session.bypass_proxy(arguments.seed.address()).await?;
     let standalone = session.survey_standalone(seed).await?;
     let is_standalone = standalone.is_some();
     let members = match standalone {

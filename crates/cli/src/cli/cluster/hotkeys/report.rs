@@ -23,6 +23,8 @@ pub(super) fn outcome(seed: &Address, load: &Load, nodes: &[&Measurement], error
     let mut text = format!("Measured {} for {seconds:.1} s\n\n", counted(nodes.len(), "node"));
     text += &key_table(load, "BYTES/S", &load.by_net_bytes(), |key| (size(key.cost.net_bytes as u64), key.net_share));
     text += &key_table(load, "CPU", &load.by_cpu_time(), |key| (percent(key.cost.cpu_us / 1e6), key.cpu_share));
+    let requests = |key: &Key| (format!("{:.0}", key.cost.requests), key.request_share);
+    text += &key_table(load, "REQUESTS/S", &load.by_requests(), requests);
     text += &shard_table(load);
     for remedy in &remedies {
         text += &wrap(remedy);
@@ -42,6 +44,7 @@ pub(super) fn outcome(seed: &Address, load: &Load, nodes: &[&Measurement], error
         "seconds": seconds,
         "by_net_bytes": keys(load.by_net_bytes()),
         "by_cpu_time": keys(load.by_cpu_time()),
+        "by_requests": keys(load.by_requests()),
         "shards": (0..load.shards.len()).map(|index| shard_json(load, index)).collect::<Vec<_>>(),
         "nodes": nodes.iter().map(|node| node_json(node)).collect::<Vec<_>>(),
         "remedies": remedies,
@@ -152,7 +155,7 @@ fn source_notes(seed: &Address, nodes: &[&Measurement]) -> Vec<String> {
     let mut groups: BTreeMap<(&str, &Obstacle), Vec<String>> = BTreeMap::new();
     for node in nodes {
         let group = match &node.source {
-            Source::Session => continue,
+            Source::Session | Source::Window => continue,
             Source::Info(obstacle) => {
                 ("come from INFO hotkeys, which averages up to a minute and lacks CPU times", obstacle)
             }
@@ -182,6 +185,7 @@ fn reason(obstacle: &Obstacle) -> &'static str {
         Obstacle::RemovedSession => "another client has removed the HOTKEYS session",
         Obstacle::NoPermission => "this user may not run HOTKEYS",
         Obstacle::Unsupported => "the server lacks the HOTKEYS sessions of Redis 8.6",
+        Obstacle::ContinuousDetection => "hotkeys-top-k is 0 there, or the first window has not ended yet",
     }
 }
 
@@ -195,6 +199,8 @@ fn key_json(load: &Load, key: &Key) -> Value {
         "net_share": known(key.net_share),
         "cpu_us_per_second": known(key.cost.cpu_us),
         "cpu_share": known(key.cpu_share),
+        "requests_per_second": known(key.cost.requests),
+        "request_share": known(key.request_share),
         "hot": key.is_hot,
         "value_bytes": key.value_bytes,
     })
@@ -216,6 +222,7 @@ fn shard_json(load: &Load, index: usize) -> Value {
 fn node_json(node: &Measurement) -> Value {
     let (source, obstacle) = match &node.source {
         Source::Session => ("session", None),
+        Source::Window => ("window", None),
         Source::Info(obstacle) => ("info", Some(obstacle)),
         Source::Nothing(obstacle) => ("none", Some(obstacle)),
     };
