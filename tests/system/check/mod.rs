@@ -1,9 +1,11 @@
 //! `russet check` against real servers, Sentinel groups and clusters.
 
+mod announced;
 mod group;
 mod links;
 mod remedies;
 mod sentinel;
+mod sentinel_users;
 mod sentinel_views;
 mod servers;
 mod writes;

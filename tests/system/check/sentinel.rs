@@ -152,6 +152,8 @@ fn a_replica_with_priority_zero_is_not_promoted() {
     let mut group = Group::healthy(&PLAIN, "");
     group.call::<()>(REPLICA, "CONFIG SET replica-priority 0");
     await_finding(&group.lab, "@2", "warning no-failover", "replica-priority 0");
+    group.call::<()>(MASTER, "ACL SETUSER shop on >shop");
+    await_finding(&group.lab, "@2", "notice acl-differs", "shop");
     for node in SENTINELS {
         let cache = || format!("{:?}", group.call::<redis::Value>(node, "SENTINEL INFO-CACHE cache"));
         wait_until("the sentinel knows the priority", || cache().contains("slave_priority:0"));

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
-use super::group::{Group, PLAIN, REPLICA, Setup};
+use super::group::{Group, MASTER, PLAIN, REPLICA, Setup};
 use super::{await_finding, await_ok, follow_remedy, for_each_product, remedy};
 use crate::cluster_tool::harness::Lab;
 
@@ -94,4 +94,33 @@ fn a_group_must_keep_its_required_replicas_without_the_replicas_host() {
     let group = Group::healthy(&setup, "--survive host");
     group.call_servers("CONFIG SET min-replicas-to-write 1");
     await_finding(&group.lab, "@2 --survive host", "warning host-loss", "losing host \"127.0.0.3\" stops the writes");
+}
+
+#[test]
+fn a_replica_that_is_monitored_as_a_master_is_not_promoted() {
+    let mut group = Group::healthy(&PLAIN, "");
+    let monitor_replica = |group: &Group| {
+        group.call_sentinels("SENTINEL MONITOR reads 127.0.0.1 @1 2");
+        group.call_sentinels("SENTINEL SET reads down-after-milliseconds 600000");
+        await_finding(&group.lab, "@2", "critical disagreement", "reads: 127.0.0.1:@1 should be the master")
+    };
+    let report = monitor_replica(&group);
+    assert!(!report.to_string().contains("REPLICAOF"), "{report}");
+    group.call_sentinels(remedy(&report, "disagreement").split('`').nth(1).expect("a command"));
+    await_ok(&group.lab, "@2", 5);
+
+    monitor_replica(&group);
+    group.kill(MASTER);
+    let report = await_finding(&group.lab, "@2 --master-name reads", "critical disagreement", "is a replica of");
+    assert!(remedy(&report, "disagreement").contains("Only if it is lost for good"), "{report}");
+}
+
+#[test]
+fn servers_that_replicate_each_other_need_a_promotion() {
+    let group = Group::healthy(&PLAIN, "");
+    group.call::<()>(MASTER, "REPLICAOF 127.0.0.1 @1");
+    let report = await_finding(&group.lab, "@2", "critical disagreement", ":@0 should be the master");
+    assert!(remedy(&report, "disagreement").contains("run REPLICAOF NO ONE"), "{report}");
+    group.call::<()>(MASTER, "REPLICAOF NO ONE");
+    await_ok(&group.lab, "@2", 5);
 }

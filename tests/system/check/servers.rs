@@ -90,6 +90,22 @@ fn a_replica_needs_as_many_databases_as_its_master() {
 }
 
 #[test]
+fn a_user_that_a_read_replica_lacks_is_a_notice() {
+    let mut lab = Lab::new();
+    start_server(&mut lab, 0, RUSSET, "");
+    start_server(&mut lab, 1, RUSSET, "--replicaof 127.0.0.1 @0 --user reports on >r +get");
+    await_ok(&lab, "@0", 2);
+    assert!(!lab.ok("check @0").contains("acl-differs"));
+    lab.call::<()>(0, "ACL SETUSER shop on >new +get");
+    let text = "user \"shop\" is missing or different on 127.0.0.1:@1";
+    assert_eq!(await_finding(&lab, "@0", "notice acl-differs", text)["state"], "ok");
+    lab.call::<()>(1, "ACL SETUSER shop on >old +get");
+    assert_eq!(await_finding(&lab, "@1", "notice acl-differs", text)["state"], "ok");
+    lab.call::<()>(1, "ACL SETUSER shop resetpass >new");
+    assert!(!lab.ok("check @0").contains("acl-differs"));
+}
+
+#[test]
 fn a_cluster_gets_the_findings_of_cluster_check_and_no_hot_key() {
     let lab = Lab::cluster(3, 0, "");
     // During a session, every request is sampled.

@@ -23,6 +23,8 @@ pub struct Member {
     pub config_epoch: u64,
     /// When the observer sent a ping that this node has not answered yet, in Unix milliseconds. Otherwise 0.
     pub(super) ping_sent_ms: u64,
+    /// Does the observer have a bus link to this node?
+    pub(super) is_connected: bool,
     pub slots: Box<SlotSet>,
     /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own migrations.
     pub migrating: Vec<(Slot, String)>,
@@ -41,6 +43,7 @@ impl Member {
             master_id: None,
             config_epoch: 0,
             ping_sent_ms: 0,
+            is_connected: true,
             slots: Box::new(all_slots()),
             migrating: Vec::new(),
             importing: Vec::new(),
@@ -76,7 +79,7 @@ impl Member {
 
     fn parse(line: &str) -> Option<Member> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [id, address, flags, master, ping_sent, _, epoch, _, slots @ ..] = words.as_slice() else { return None };
+        let [id, address, flags, master, ping_sent, _, epoch, link, slots @ ..] = words.as_slice() else { return None };
         let hostname = address.split(',').nth(1).filter(|name| !name.is_empty()).map(str::to_owned);
         let (address, bus_port) = address.split(',').next()?.split_once('@')?;
         let (host, port) = address.rsplit_once(':')?;
@@ -89,6 +92,7 @@ impl Member {
             master_id: (*master != "-").then(|| master.to_string()),
             config_epoch: epoch.parse().ok()?,
             ping_sent_ms: ping_sent.parse().unwrap_or(0),
+            is_connected: *link == "connected",
             slots: Box::default(),
             migrating: Vec::new(),
             importing: Vec::new(),

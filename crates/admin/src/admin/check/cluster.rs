@@ -1,6 +1,7 @@
 //! Checks a cluster's slots, membership and shards.
 
 use super::Severity::{Critical, Notice, Warning};
+use super::announced::{CLUSTER_ADDRESS_REMEDY, answers_on_bus};
 use super::{Checker, WRONG_ADDRESS_HINT, list, loss_code, old_files};
 use crate::admin::placement::Domain;
 use crate::admin::survey::Node;
@@ -51,6 +52,9 @@ impl Checker<'_> {
         let impact = if node.member.slots.is_empty() { Warning } else { Critical };
         if let Some(error) = &node.error {
             let remedy = match impact {
+                _ if answers_on_bus(self.survey, node) => {
+                    format!("It is running, because it answers on the cluster bus. {CLUSTER_ADDRESS_REMEDY}")
+                }
                 Critical => self.remedy_for_unreachable_master(node),
                 _ => format!("{} {WRONG_ADDRESS_HINT}", self.remedy_for_unreachable_node()),
             };

@@ -54,6 +54,23 @@ impl Checker<'_> {
         }
     }
 
+    /// Outside a cluster, a replica that no sentinel promotes may have other users on purpose.
+    pub(super) fn users_of_read_replicas(&mut self, all: &[&Settings<'_>]) {
+        let Some(master) = all.iter().find(|settings| settings.node.member.is_master()) else { return };
+        let replicas = all.iter().filter(|settings| settings.node.member.has_flag("nofailover"));
+        for (name, rules) in &master.users.0 {
+            let expected = in_canonical_order(rules);
+            let differing = replicas.clone().filter(|replica| in_canonical_order(replica.users.text(name)) != expected);
+            let nodes: Vec<&Node> = differing.map(|replica| replica.node).collect();
+            if !nodes.is_empty() {
+                let message = format!("the master's user {name:?} is missing or different on {}", list(&nodes));
+                let remedy = "Users are not replicated. If that user's clients read there, or would move there after \
+                              a promotion, compare the users with ACL LIST, and correct them with ACL SETUSER.";
+                self.add(Notice, "acl-differs", message, remedy);
+            }
+        }
+    }
+
     pub(super) fn bus(&mut self, all: &[&Settings<'_>]) {
         let mut open = Vec::new();
         let mut severity = Notice;

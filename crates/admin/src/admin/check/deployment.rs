@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::Severity::{Notice, Warning};
 use super::restore::check_restore_unless_denied;
-use super::sentinel::{SentinelConfig, check_group};
+use super::sentinel::{SentinelConfig, check_group, check_muted_sentinels};
 use super::stalls::check_stalls;
 use super::write_probe::probe_writes;
 use super::{Checker, Finding, Permissions, check_cluster, fetch_settings, loss_code};
@@ -16,6 +16,7 @@ use crate::admin::group::{
     Clients, Group, Search, announced_sentinels, hello_subscribers, master_names, survey_servers,
 };
 use crate::admin::placement::Domain;
+use crate::admin::proxy_port::is_proxy_port;
 use crate::admin::survey::Survey;
 use crate::admin::{Result, bail};
 
@@ -93,19 +94,13 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     let has_replicas = survey.nodes.len() > 1;
     let mut checker = Checker::of_servers(&survey);
     let remedy = "Give the address of a sentinel, or grant +pubsub|numsub +subscribe &__sentinel__:hello to this user.";
+    // None if that is unknown.
+    let mut has_subscribers = None;
     match hello_subscribers(client, source).await {
-        Ok(0) if has_replicas => {
-            let message = format!("no sentinel is connected to {source}, so no replica is promoted automatically");
-            checker.add(
-                Notice,
-                "no-failover",
-                message,
-                "If you run sentinels, repeat the check with the address of one.",
-            );
-        }
-        Ok(0) => {}
+        Ok(0) => has_subscribers = Some(false),
         Ok(subscribers) => match announced_sentinels(client, source, subscribers).await {
             Ok(groups) if groups.is_empty() => {
+                has_subscribers = Some(true);
                 let message = format!("sentinels seem to monitor {source}, but none has published its address");
                 checker.add(Warning, "not-checked", message, "Repeat the check with the address of a sentinel.");
             }
@@ -131,10 +126,21 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     }
     let results = fetch_settings(client, &survey, Permissions::ALL).await;
     let settings = checker.readable_settings(&results, Notice);
+    if let Some(has_subscribers) = has_subscribers {
+        let findings = check_muted_sentinels(client, &survey, &results).await;
+        if findings.is_empty() && !has_subscribers && has_replicas {
+            let message = format!("no sentinel is connected to {source}, so no replica is promoted automatically");
+            let remedy = "If you run sentinels, repeat the check with the address of one.";
+            checker.add(Notice, "no-failover", message, remedy);
+        }
+        checker.findings.extend(findings);
+    }
     checker.servers(&settings);
     checker.reconnections(&settings);
     checker.probed_writes(&probe_writes(client, &survey, &results).await);
-    if is_proxy_port(request).await {
+    if let Some(master) = master
+        && is_proxy_port(client, master).await
+    {
         let message = format!("{} is the proxy port of a cluster, whose nodes were not checked", request.seed);
         checker.add(Notice, "not-checked", message, "Repeat the check with the ordinary port of a node.");
     }
@@ -151,12 +157,6 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     findings.extend(check_restore_unless_denied(client, &survey, &results).await);
     findings.extend(check_stalls(client, &survey).await);
     Ok(Report { findings, node_count: survey.nodes.len(), ..Report::default() })
-}
-
-/// Only for a seed that presents itself as a single server. On a proxy port, the check itself counts as a proxy client.
-async fn is_proxy_port(request: &Request<'_>) -> bool {
-    let info = request.clients.servers.fields(request.seed, &["INFO", "proxy"]).await;
-    info.is_ok_and(|info| info.number("proxy_clients") > 0)
 }
 
 /// Checks each master name, starting from the given addresses of its sentinels. See `Group::survey` for `trusted`.

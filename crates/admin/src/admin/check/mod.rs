@@ -1,6 +1,7 @@
 //! Finds problems in a deployment, each with its remedy. Findings never contain secrets or password hashes.
 //! This file selects the checks of a cluster; `deployment` selects the checks for any node.
 
+mod announced;
 mod cluster;
 mod configuration;
 mod deployment;
@@ -61,6 +62,7 @@ async fn check_cluster(client: &Client, survey: &Survey, survive: &[Domain]) -> 
     let mut checker = inspect_cluster(client, survey, &results, Permissions::ALL).await;
     checker.probed_writes(&probe_writes(client, survey, &results).await);
     let settings = Vec::from_iter(results.iter().flatten());
+    checker.findings.extend(announced::check_announced_address(client, survey).await);
     checker.findings.extend(hostnames::check_hostnames(client, survey, &settings).await);
     for &domain in survive {
         checker.survival(domain);

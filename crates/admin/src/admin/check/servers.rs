@@ -1,6 +1,7 @@
 //! Checks a master and its replicas outside a cluster, with or without sentinels.
 
 use super::Severity::{Critical, Warning};
+use super::announced::is_replicating;
 use super::{Checker, WRONG_ADDRESS_HINT};
 use crate::admin::ErrorKind;
 use crate::admin::group::listed_replicas;
@@ -15,6 +16,7 @@ impl Checker<'_> {
         }
         self.versions();
         self.writes(all);
+        self.users_of_read_replicas(all);
         for settings in all {
             self.replication_timeout(settings, all);
             self.certificates(&settings.node.address.to_string(), &settings.certificates);
@@ -71,6 +73,10 @@ impl Checker<'_> {
                     "Check whether it is only busy, or unreachable only from here. If it is down and has replicas, let \
                      one be promoted before you restart it. If no sentinel can promote one, run REPLICAOF NO ONE on the \
                      replica with the newest data, and make the sentinels monitor that address."
+                        .to_owned()
+                } else if is_replicating(self.survey, node) {
+                    "It is running, because it acknowledges its master's writes. If this persists, check its \
+                     replica-announce-port, replica-announce-ip and bind, and the network from here."
                         .to_owned()
                 } else {
                     format!(

@@ -14,7 +14,7 @@ pub use current_master::CurrentMaster;
 pub(super) use hello::{announced_sentinels, hello_subscribers};
 pub(super) use sentinels::{Instance, Sentinel, Sentinels, master_names};
 pub use servers::listed_replicas;
-pub(super) use servers::{Search, survey_alone, survey_servers};
+pub(super) use servers::{Search, find_master, has_live_replica, survey_alone, survey_servers};
 
 /// The most addresses of servers, and of sentinels, that are queried for one master. Further addresses are ignored.
 const ADDRESSES_MAX: usize = 256;

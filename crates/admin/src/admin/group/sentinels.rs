@@ -14,6 +14,8 @@ use crate::admin::{Error, Result};
 /// A sentinel promotes no replica whose last valid reply to PING, or to INFO, is older than this.
 const PING_AGE_MS_MAX: u64 = 5_000;
 const INFO_AGE_MS_MAX: u64 = 30_000;
+/// A sentinel publishes a hello every two seconds.
+const HELLO_AGE_MS_MAX: u64 = 3_000;
 
 #[derive(Default)]
 pub(in crate::admin) struct Sentinels {
@@ -157,6 +159,12 @@ impl Sentinel {
         self.master_ips.iter().any(|ip| other.master_ips.contains(ip))
     }
 
+    /// Does it have `SENTINEL FAILOVER NAME COORDINATED`? Redis's sentinels do not, nor Valkey's before version 9.
+    pub(in crate::admin) fn can_coordinate(&self) -> bool {
+        let valkey_major = self.info.text("valkey_version").split('.').next().and_then(|major| major.parse().ok());
+        self.info.0.contains_key("russet_version") || valkey_major.is_some_and(|major: u32| major >= 9)
+    }
+
     pub(in crate::admin) fn is_tilted(&self) -> bool {
         self.info.number("sentinel_tilt") == 1
     }
@@ -192,6 +200,12 @@ impl Instance {
             && !self.id().is_empty()
             && self.fields.number("last-ok-ping-reply") <= PING_AGE_MS_MAX
             && self.fields.number("info-refresh") <= INFO_AGE_MS_MAX
+    }
+
+    /// Does this sentinel still publish hellos, long after its last reply to PING?
+    pub(in crate::admin) fn is_only_heard(&self) -> bool {
+        let hello_age_ms = self.fields.number("last-hello-message");
+        hello_age_ms <= HELLO_AGE_MS_MAX && self.fields.number("last-ok-ping-reply") > hello_age_ms + HELLO_AGE_MS_MAX
     }
 
     pub(in crate::admin) fn is_promotable(&self) -> bool {

@@ -11,6 +11,9 @@ use crate::admin::client::{Client, Fields};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::Member;
 
+/// A replica acknowledges every second.
+const ACK_AGE_SECONDS_MAX: u64 = 2;
+
 pub(in crate::admin) enum Search {
     /// Starts at any server, and covers its whole tree of replicas.
     FromAnyServer,
@@ -72,13 +75,21 @@ pub fn listed_replicas(node: &Node) -> Vec<Address> {
     addresses.filter_map(|listed| reported_address(&node.address, &listed.host, &listed.port.to_string())).collect()
 }
 
+/// Does `master` list a replica at `address` that has just acknowledged?
+pub(in crate::admin) fn has_live_replica(master: &Node, address: &Address) -> bool {
+    let mut live = master.replica_lines().filter(|line| line.is_online && line.lag_seconds <= ACK_AGE_SECONDS_MAX);
+    live.any(|line| {
+        reported_address(&master.address, &line.address.host, &line.address.port.to_string()).as_ref() == Some(address)
+    })
+}
+
 fn listed_master(node: &Node) -> Option<Address> {
     reported_address(&node.address, node.info.text("master_host"), node.info.text("master_port"))
 }
 
 /// Follows a chain of replicas to a master, to an unreachable server, or once around a cycle. Also returns the
 /// addresses of the replicas on the way.
-async fn find_master(client: &Client, start: &Address) -> (Node, Vec<Address>) {
+pub(in crate::admin) async fn find_master(client: &Client, start: &Address) -> (Node, Vec<Address>) {
     let mut chain = Vec::new();
     let mut node = query(client, start).await;
     while let Some(next) = listed_master(&node)

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::named;
 use crate::admin::ErrorKind;
+use crate::admin::address::Address;
 use crate::admin::check::Severity::{Notice, Warning};
+use crate::admin::check::announced::may_be_frozen;
 use crate::admin::check::{Checker, WRONG_ADDRESS_HINT};
 use crate::admin::group::{Instance, Sentinel, Sentinels};
 
@@ -114,6 +116,10 @@ impl Checker<'_> {
                     message,
                     "Add the master there with SENTINEL MONITOR, under the same name.",
                 );
+            } else if is_running(address, sentinels) && !may_be_frozen(error) {
+                let remedy = "It is running, as the other sentinels show. If this persists, check its `sentinel \
+                              announce-port` and announce-ip, its bind, and the network from here.";
+                self.add(Warning, "unreachable", format!("sentinel: {error}"), remedy);
             } else {
                 let remedy = format!(
                     "Restart the sentinel. If it was removed, run SENTINEL RESET on the others, one at a time and \
@@ -152,6 +158,15 @@ impl Checker<'_> {
             );
         }
     }
+}
+
+/// Is the sentinel that announces `address` known to be running, although it could not be queried there?
+fn is_running(address: &Address, sentinels: &Sentinels) -> bool {
+    let all = &sentinels.reachable;
+    let mut records =
+        all.iter().flat_map(|sentinel| &sentinel.peers).filter(|peer| peer.address.as_ref() == Some(address));
+    records
+        .any(|peer| peer.is_responsive() || peer.is_only_heard() || all.iter().any(|sentinel| sentinel.id == peer.id()))
 }
 
 /// Would `peer` confirm to `leader` that the master is down, and vote for it?

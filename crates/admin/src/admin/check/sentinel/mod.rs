@@ -4,7 +4,9 @@
 
 mod addresses;
 mod candidates;
+mod clients;
 mod election;
+mod monitored_replica;
 mod peer_logins;
 mod placement;
 mod server_access;
@@ -20,6 +22,8 @@ use super::{Checker, Finding};
 use crate::admin::group::{Clients, Group, Sentinel};
 use crate::admin::placement::Domain;
 use crate::admin::settings::Settings;
+pub(super) use clients::check_muted_sentinels;
+use monitored_replica::actual_master;
 use peer_logins::PeerLogin;
 use server_access::ServerAccess;
 
@@ -39,6 +43,14 @@ pub(super) async fn check_group(
     survive: &[Domain],
 ) -> Vec<Finding> {
     let Group { servers, sentinels, untrusted } = group;
+    let mut checker = Checker::of_servers(servers);
+    if let Some(actual) = actual_master(clients.servers, group).await {
+        // The other remedies would treat the replica as a master.
+        checker.monitored_replica(group, &actual);
+        checker.election(sentinels);
+        checker.agreement(sentinels);
+        return checker.findings;
+    }
     let config_name = command_name(config, "CONFIG");
     let queries: Vec<_> =
         servers.reachable().map(|node| Settings::fetch_renamed(clients.servers, node, config_name)).collect();
@@ -48,7 +60,6 @@ pub(super) async fn check_group(
         sentinels.reachable.iter().map(|sentinel| PeerLogin::fetch(clients.sentinels, sentinel)).collect();
     let (accesses, logins) = join(join_all(accesses), join_all(logins)).await;
 
-    let mut checker = Checker::of_servers(servers);
     if let Some(address) = untrusted {
         let message = format!("a sentinel names the server {address}, which no other server lists");
         checker.add(Warning, "not-checked", message, "Repeat the check with the address of a sentinel.");
@@ -61,7 +72,7 @@ pub(super) async fn check_group(
     checker.renamed_commands(&accesses, config);
     let settings = checker.readable_settings(&results, Warning);
     checker.servers(&settings);
-    checker.server_logins(&accesses, &settings, config);
+    checker.server_logins(&accesses, &settings, &sentinels.reachable, config);
     checker.peer_logins(&logins);
     checker.possible_masters(&settings);
     checker.sentinel_certificates(&sentinels.reachable, &settings);

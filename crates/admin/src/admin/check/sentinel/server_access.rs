@@ -1,10 +1,11 @@
 //! Checks that the servers would execute the sentinels' commands. A sentinel promotes a replica in one transaction, so
 //! a single unknown or forbidden command makes every failover time out, although monitoring works.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use russet_protocols::sentinel::HELLO_CHANNEL;
 
+use super::clients::SentinelClients;
 use super::{SentinelConfig, command_name};
 use crate::acl::User;
 use crate::admin::Result;
@@ -12,6 +13,7 @@ use crate::admin::check::Severity::{Notice, Warning};
 use crate::admin::check::{Checker, list};
 use crate::admin::client::Client;
 use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::group::Sentinel;
 use crate::admin::settings::{Settings, missing_rules};
 use crate::admin::survey::Node;
 
@@ -21,26 +23,32 @@ const COMMANDS: [&str; 11] =
 /// The permissions that sentinels need.
 const PERMISSIONS: [&str; 9] =
     ["ping", "info", "subscribe", "publish", "multi", "slaveof", "config|rewrite", "client|kill", "exec"];
+/// The further permissions for `SENTINEL FAILOVER NAME COORDINATED`.
+const COORDINATED_PERMISSIONS: [&str; 3] = ["failover", "client|pause", "client|unpause"];
 
 pub(super) struct ServerAccess<'a> {
     node: &'a Node,
     /// The commands that the server does not know under the names that the sentinels use.
     unknown_commands: Result<Vec<&'static str>>,
-    /// The users as which sentinels are logged in.
-    connected_users: Result<BTreeSet<String>>,
+    /// Is FAILOVER unknown under the name that the sentinels use? Only a coordinated failover needs it.
+    lacks_failover: bool,
+    /// Empty if the clients cannot be listed.
+    sentinels: SentinelClients,
 }
 
 impl<'a> ServerAccess<'a> {
     pub(super) async fn fetch(client: &Client, node: &'a Node, config: Option<&SentinelConfig>) -> ServerAccess<'a> {
         let mut describe = vec!["COMMAND", "INFO"];
         describe.extend(COMMANDS.map(|command| command_name(config, command)));
-        let list_clients = [command_name(config, "CLIENT"), "LIST", "TYPE", "pubsub"];
-        let replies = client.pipeline(&node.address, [&describe, &list_clients]).await;
-        let [descriptions, clients] = replies.unwrap_or_else(|error| [Err(error.clone()), Err(error)]);
+        describe.push(command_name(config, "FAILOVER"));
+        let descriptions = client.call(&node.address, &describe).await;
+        let failover = descriptions.as_ref().ok().and_then(|reply| reply.elements().get(COMMANDS.len()));
+        let sentinels = SentinelClients::fetch(client, node, command_name(config, "CLIENT")).await;
         ServerAccess {
             node,
+            lacks_failover: failover.is_some_and(|description| description.elements().is_empty()),
             unknown_commands: descriptions.map(|reply| parse_unknown_commands(&reply)),
-            connected_users: clients.map(|reply| reply.text().lines().filter_map(parse_sentinel_user).collect()),
+            sentinels: sentinels.unwrap_or_default(),
         }
     }
 }
@@ -86,13 +94,18 @@ impl Checker<'_> {
         &mut self,
         accesses: &[ServerAccess<'_>],
         all: &[&Settings<'_>],
+        sentinels: &[Sentinel],
         config: Option<&SentinelConfig>,
     ) {
+        let can_coordinate = sentinels.iter().any(Sentinel::can_coordinate);
+        if can_coordinate {
+            self.failover_command(accesses);
+        }
         let mut unidentified = Vec::new();
         let mut needs_password = false;
         for settings in all {
             let access = accesses.iter().find(|access| access.node.id() == settings.node.id());
-            let mut names = access.and_then(|access| access.connected_users.clone().ok()).unwrap_or_default();
+            let mut names = access.map(|access| access.sentinels.users(settings)).unwrap_or_default();
             if let Some(config) = config {
                 names.extend(self.configured_login(settings, config));
             } else if settings.users.0.len() == 1 {
@@ -103,6 +116,9 @@ impl Checker<'_> {
             for user in names.iter().filter_map(|name| settings.user(name)) {
                 needs_password |= !user.no_password;
                 self.permissions(settings, &user);
+                if can_coordinate {
+                    self.coordinated_permissions(settings, &user);
+                }
             }
         }
         if !unidentified.is_empty() {
@@ -144,7 +160,29 @@ impl Checker<'_> {
         None
     }
 
-    fn permissions(&mut self, settings: &Settings<'_>, user: &User) {
+    fn failover_command(&mut self, accesses: &[ServerAccess<'_>]) {
+        let lacking: Vec<&Node> =
+            accesses.iter().filter(|access| access.lacks_failover).map(|access| access.node).collect();
+        if !lacking.is_empty() {
+            let message =
+                format!("a COORDINATED failover needs FAILOVER, which is renamed or disabled on {}", list(&lacking));
+            self.add(Notice, "renamed-command", message, "Restore the command. Automatic failovers do not need it.");
+        }
+    }
+
+    fn coordinated_permissions(&mut self, settings: &Settings<'_>, user: &User) {
+        let Some(missing) = missing_rules(user, &COORDINATED_PERMISSIONS) else { return };
+        let message = format!(
+            "on {}, a COORDINATED failover would fail, because the sentinels' user \"{}\" lacks {missing}",
+            settings.node.address,
+            user.name.escape_ascii()
+        );
+        let remedy =
+            "Add these rules with ACL SETUSER on every server, and save them. Automatic failovers do not need them.";
+        self.add(Notice, "peer-access", message, remedy);
+    }
+
+    pub(super) fn permissions(&mut self, settings: &Settings<'_>, user: &User) {
         let mut missing = Vec::from_iter(missing_rules(user, &PERMISSIONS));
         if settings.is_enabled("sync-replication") {
             missing.extend(missing_rules(user, &["replconf"]));
@@ -172,12 +210,4 @@ impl Checker<'_> {
 fn parse_unknown_commands(descriptions: &Frame) -> Vec<&'static str> {
     let described = COMMANDS.into_iter().zip(descriptions.elements());
     described.filter(|(_, description)| description.elements().is_empty()).map(|(command, _)| command).collect()
-}
-
-/// The user in a line of CLIENT LIST, if the client is a sentinel.
-fn parse_sentinel_user(line: &str) -> Option<String> {
-    let field = |name| line.split(' ').find_map(|field| field.strip_prefix(name));
-    let name = field("name=")?;
-    let user = field("user=")?;
-    (name.starts_with("sentinel-") && name.ends_with("-pubsub")).then(|| user.to_owned())
 }
