@@ -421,9 +421,26 @@ fn after_the_writers_stop_the_replication_feed_needs_no_scan() {
     let copy = Running::start(&lab, "@0 @1 --changes replication");
     assert!(lab.call::<String>(0, "INFO replication").contains("port=65536"), "sentinels would remember the tool");
     run(&lab, 0, &["CONFIG RESETSTAT", "XACK stream:400 group 2-1", "DEL set:1", "RENAME list:1 new", "MOVE hash:1 2"]);
-    copy.finish();
+    // The target is monitored.
+    lab.ok("check @1");
+    assert!(!copy.finish().contains("another client"));
     assert!(!lab.call::<String>(0, "INFO commandstats").contains("cmdstat_scan"));
     assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "XPENDING stream:400 group"]);
+}
+
+#[test]
+fn a_check_sends_no_write_to_a_cluster_only_while_a_copy_counts_them() {
+    let mut lab = Lab::cluster(2, 0, "");
+    start(&mut lab, 2..3, RUSSET, DEBUG);
+    run(&lab, 2, &["MSET a 1 b 2"]);
+    let copy = Running::start(&lab, "@2 @0 --changes replication");
+    let check = || lab.ok("cluster check @0 --ignore no-replica,few-masters");
+    let report = check();
+    run(&lab, 2, &["CONFIG RESETSTAT"]);
+    copy.finish();
+    assert!(!lab.call::<String>(2, "INFO commandstats").contains("cmdstat_scan"));
+    assert!(report.contains("no write was tested"), "{report}");
+    wait_until(|| !check().contains("no write was tested"));
 }
 
 #[test]
@@ -431,9 +448,13 @@ fn a_deletion_on_the_target_brings_the_scan_back_and_long_strings_keep_their_siz
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, &format!("{DEBUG}{SMALL}"));
     run(&lab, 0, &["SET a 1 EX 9999", "SETRANGE long 70000 x"]);
+    // The copy works although it may not announce itself.
+    run(&lab, 1, &["ACL SETUSER default resetchannels"]);
     let copy = Running::start(&lab, "@0 @1 --changes replication");
     run(&lab, 1, &["DEL a"]);
-    assert!(copy.finish().contains("Repaired"));
+    let log = copy.finish();
+    assert!(log.contains("Repaired"), "{log}");
+    assert!(log.contains("another client has sent a write to the target"), "{log}");
     assert_equal(&lab, 0, 1, &["DEBUG DIGEST"]);
     assert!(lab.call::<u32>(1, "MEMORY USAGE long") < 90_000);
 }

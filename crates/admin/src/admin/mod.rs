@@ -13,6 +13,7 @@ pub mod migration;
 pub mod peer_access;
 pub mod placement;
 pub mod proxy_port;
+pub mod running_copy;
 pub mod settings;
 pub mod status;
 pub mod successor;

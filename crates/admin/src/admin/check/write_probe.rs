@@ -12,7 +12,8 @@ use super::own_user::own_user;
 use super::{Checker, list};
 use crate::acl::Access;
 use crate::admin::client::Client;
-use crate::admin::settings::{Settings, may_use_key};
+use crate::admin::running_copy::is_copy_announced;
+use crate::admin::settings::{Settings, may_use_key, missing_rules};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, ErrorKind, Fault, Result};
 
@@ -33,6 +34,8 @@ enum Outcome {
     Blocked(Duration),
     /// The write was not sent, because the user is not known to have the permission.
     NotPermitted,
+    /// The write was not sent, because it would disturb `russet migrate --copy`.
+    CopyTarget,
     /// The attempt has failed for a reason that says nothing about writes.
     Inconclusive(Error),
 }
@@ -53,6 +56,7 @@ impl Checker<'_> {
     pub(super) fn probed_writes(&mut self, probes: &[Probe<'_>]) {
         let known: Vec<(Severity, &str)> = self.findings.iter().map(|known| (known.severity, known.code)).collect();
         let mut unchecked = Vec::new();
+        let mut copy_targets = Vec::new();
         for Probe { master, outcome } in probes {
             match outcome {
                 Outcome::Passed => {}
@@ -65,15 +69,20 @@ impl Checker<'_> {
                 }
                 Outcome::Blocked(duration) => self.blocked_write(master, *duration),
                 Outcome::NotPermitted => unchecked.push(*master),
+                Outcome::CopyTarget => copy_targets.push(*master),
                 Outcome::Inconclusive(error) => {
                     let remedy = "Repeat the check. It needs SET and ACL LIST under their own names.";
                     self.add(Notice, "not-checked", format!("cannot test a write: {error}"), remedy);
                 }
             }
         }
+        if !copy_targets.is_empty() {
+            let message = format!("no write was tested on {}, because a copy is writing there", list(&copy_targets));
+            self.add(Notice, "not-checked", message, "Repeat the check after `russet migrate --copy` has finished.");
+        }
         if !unchecked.is_empty() {
             let message = format!("no write was tested on {}", list(&unchecked));
-            let remedy = format!("Log in as a user with +config|get +acl|list (+set %W~{KEY_PREFIX}*).");
+            let remedy = format!("Log in as a user with +config|get +acl|list +pubsub|numsub (+set %W~{KEY_PREFIX}*).");
             self.add(Notice, "not-checked", message, &remedy);
         }
     }
@@ -109,9 +118,13 @@ async fn probe<'a>(client: &Client, master: &'a Node, settings: &Result<Settings
 
 async fn try_write(client: &Client, master: &Node, settings: &Result<Settings<'_>>) -> Result<Outcome> {
     let key = random_key(master)?;
-    let user = own_user(client, master, settings).await?;
-    if !user.is_some_and(|user| may_use_key(&user, "set", &key, Access { reads: false, writes: true })) {
+    let Some(user) = own_user(client, master, settings).await? else { return Ok(Outcome::NotPermitted) };
+    if !may_use_key(&user, "set", &key, Access { reads: false, writes: true }) {
         return Ok(Outcome::NotPermitted);
+    }
+    let may_ask = missing_rules(&user, &["pubsub|numsub"]).is_none();
+    if may_ask && is_copy_announced(client, &master.address).await {
+        return Ok(Outcome::CopyTarget);
     }
     // An idle connection still works at `maxclients`. It is not kept, because its reply may remain outstanding.
     let mut connection = client.reuse_or_connect(&master.address).await?;

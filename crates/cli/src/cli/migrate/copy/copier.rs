@@ -17,11 +17,13 @@ use super::rounds::Rounds;
 use super::side::{MasterState, Masters, key_count};
 use super::window::Window;
 use super::{Job, TICK, functions};
+use crate::admin::running_copy::announce_copy;
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
 use crate::cli::migrate::compatibility::has_field_ttls;
-use crate::cli::migrate::keys::{count_writes, describe};
+use crate::cli::migrate::keys::{count_writes, describe, optional};
 use crate::cli::output::{bar, counted, note};
+use crate::cli::session::concurrently;
 
 /// Up to this many bytes of changed keys are deferred until the end of a scan, so that a frequently changing key is not
 /// copied every time.
@@ -37,6 +39,8 @@ const SHORT_VERIFICATION_ROUND_TRIPS: u32 = 10;
 const SCAN_TIME_MIN: Duration = Duration::from_millis(250);
 /// A run that has completed a scan and lasted this long has recovered from its restarts.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
+const FOREIGN_WRITES_NOTE: &str = "Comparing all keys, because another client has sent a write to the target. \
+    `russet check` does that if its user lacks +pubsub|numsub, or if the copy may not subscribe there.";
 
 struct Copier<'a> {
     job: &'a Job<'a>,
@@ -122,7 +126,12 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
     if job.arguments.no_switch {
         return Ok(None);
     }
+    // These connections stay open until the verification ends.
+    let mut announcements = Vec::new();
     if feed.is_complete(masters) {
+        let client = &job.target.session.client;
+        let announce = async |master: &Node| optional(announce_copy(client, &master.address).await);
+        announcements.extend(concurrently(masters.target.iter().map(announce)).await?);
         note("Comparing the data while the writers run...");
         copier.unverified = Some(Changes::new(job.scope.clone()));
         copier.scan("comparing", DEFERRED_BYTES_MAX).await?;
@@ -214,6 +223,9 @@ impl Copier<'_> {
                 functions::copy(self.job, self.masters).await?;
                 self.verify_written().await?
             } else {
+                if self.unverified.is_some() && self.foreign_writes != self.foreign_writes_at_scan {
+                    note(FOREIGN_WRITES_NOTE);
+                }
                 self.scan("verifying", 0).await?
             };
             self.job.target.await_replicas(&self.masters.target).await?;
