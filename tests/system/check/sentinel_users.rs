@@ -68,7 +68,7 @@ fn an_application_that_may_not_subscribe_is_no_sentinel() {
     assert_eq!(await_finding(&lab, "@0", "notice no-failover", "no sentinel is connected")["state"], "ok");
 
     let arguments = "@0 --user monitor -a look";
-    assert_eq!(await_finding(&lab, arguments, "notice not-checked", "lacks the permission")["state"], "ok");
+    assert_eq!(await_finding(&lab, arguments, "notice not-checked", "whether one lacks")["state"], "ok");
     assert!(!format!("{:?}", lab.call::<redis::Value>(0, "ACL LOG")).contains("monitor"));
     lab.call::<()>(0, "ACL SETUSER monitor +client|list");
     await_finding(&lab, arguments, "notice no-failover", "no sentinel is connected");
