@@ -84,6 +84,26 @@ fn a_backup_keeps_its_manifest_and_its_schedule() {
 }
 
 #[test]
+fn an_aof_manifest_that_no_server_would_load_is_explained_and_kept() {
+    let lab = Lab::new();
+    let path = lab.dir.join("a.manifest");
+    fs::write(lab.dir.join("a.1.incr.aof"), "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n").expect("a file");
+    let line = "file a.1.incr.aof seq 1 type i";
+    let wide: Vec<u8> = as_on_windows(line).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (content, exit_code, text) in [
+        (format!("{MARK}{line}\n").into_bytes(), 1, "byte-order mark"),
+        (wide, 1, "UTF-16"),
+        (line.into(), 1, "has no newline"),
+        (format!("{line}\n").into_bytes(), 0, "are valid"),
+        (format!("{line}\r\n").into_bytes(), 0, "are valid"),
+    ] {
+        fs::write(&path, &content).expect("a file");
+        expect(lab.tool("check-aof --fix a.manifest").stdin(input(&lab, "y\n")), exit_code, text);
+        assert_eq!(fs::read(&path).expect("a file"), content);
+    }
+}
+
+#[test]
 fn a_migration_notices_an_included_file() {
     let mut lab = Lab::new();
     start(&mut lab, 0..1, RUSSET, "");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::base::hash::HashSeed;
+use crate::base::text::without_mark;
 use crate::persistence::aof::check::{Check, Console, Mode};
 use crate::persistence::convert;
 
@@ -50,7 +51,29 @@ pub(super) fn run(arguments: &[OsString]) -> ExitCode {
         _ => return usage(),
     };
     let Some(path) = arguments.get(path) else { return usage() };
+    if let Some(fault) = manifest_fault(Path::new(path)) {
+        println!("{}: {fault}", path.display());
+        return ExitCode::FAILURE;
+    }
     let now = Clock::new().now().unix();
     let options = convert::load_options(HashSeed::new(0), usize::from(u16::MAX), now);
     ExitCode::from(Check::new(&RealDisk, options, mode, &mut Terminal).run(Path::new(path)))
+}
+
+/// What an editor has done to a manifest that no server would load. The checker would mistake a manifest with a
+/// byte-order mark for a damaged AOF, and offer to empty it.
+fn manifest_fault(path: &Path) -> Option<&'static str> {
+    if path.extension()? != "manifest" {
+        return None;
+    }
+    let content = std::fs::read(path).ok()?;
+    let Ok(text) = without_mark(&content) else {
+        return Some("the manifest is UTF-16; save it as UTF-8 without a byte-order mark");
+    };
+    if text.len() < content.len() {
+        return Some("the manifest begins with a byte-order mark; save it without one");
+    }
+    let last_line = text.rsplit(|byte| *byte == b'\n').next()?;
+    let is_unterminated = last_line.starts_with(b"file ");
+    is_unterminated.then_some("the manifest's last line has no newline; if that line is complete, add one")
 }
