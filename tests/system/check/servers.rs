@@ -106,6 +106,29 @@ fn a_user_that_a_read_replica_lacks_is_a_notice() {
 }
 
 #[test]
+fn the_order_of_independent_rules_is_no_difference_in_a_cluster() {
+    let redis = environment::reference_server("RUSSET_TEST_REDIS_7");
+    for program in redis.as_deref().into_iter().chain([RUSSET]) {
+        let mut lab = Lab::new();
+        for node in 0..3 {
+            lab.start(node, program, "");
+        }
+        lab.ok("cluster create @0 @1 @2 --replicas 0 --yes --wait 60");
+        // Redis 7.0 lists even identical rules in a different order in each process.
+        let rules = "+info +cluster|nodes +cluster|info +slowlog|get +config|get +acl|list";
+        for node in 0..3 {
+            let mut rules: Vec<&str> = rules.split(' ').collect();
+            rules.rotate_left(node.into());
+            lab.call::<()>(node, &format!("ACL SETUSER monitor on >look {}", rules.join(" ")));
+        }
+        let report = await_finding(&lab, "@0", "warning no-replica", "");
+        assert!(!report.to_string().contains("acl-differs"), "{report}");
+        lab.call::<()>(2, "ACL SETUSER monitor -config|get");
+        await_finding(&lab, "@0", "warning acl-differs", "\"monitor\" differs between 127.0.0.1:@2");
+    }
+}
+
+#[test]
 fn a_cluster_gets_the_findings_of_cluster_check_and_no_hot_key() {
     let lab = Lab::cluster(3, 0, "");
     // During a session, every request is sampled.

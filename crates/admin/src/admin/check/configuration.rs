@@ -34,10 +34,7 @@ impl Checker<'_> {
     pub(super) fn users(&mut self, all: &[&Settings<'_>]) {
         let names: BTreeSet<&String> = all.iter().flat_map(|settings| settings.users.0.keys()).collect();
         for name in names {
-            let groups = group_by(all, &|settings| {
-                let rules = settings.users.text(name);
-                Some(if self.is_cluster { rules.to_owned() } else { in_canonical_order(rules) })
-            });
+            let groups = group_by(all, &|settings| Some(in_canonical_order(settings.users.text(name))));
             if groups.len() > 1
                 && let Some(minority) = groups.values().min_by_key(|nodes| nodes.len())
             {
