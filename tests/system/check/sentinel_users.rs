@@ -41,7 +41,7 @@ fn the_permission_that_hides_the_sentinels_is_named() {
                 let group = start(program, rules, "");
                 let text = format!(":@0, the sentinels' user \"watcher\" lacks {missing}");
                 let report = await_finding(&group.lab, "@0", "warning peer-access", &text);
-                assert!(!report.to_string().contains("no sentinel is connected"), "{report}");
+                assert!(!report.to_string().contains("no-failover"), "{report}");
                 await_finding(&group.lab, "@2", "warning peer-access", &text);
                 grant_missing_rules(&group, &report, "warning");
                 group.call_servers("CLIENT KILL USER watcher");
@@ -65,13 +65,14 @@ fn an_application_that_may_not_subscribe_is_no_sentinel() {
     let mut shop = lab.connect(0);
     redis::cmd("AUTH").arg("shop").arg("shop").exec(&mut shop).expect("a login");
     redis::cmd("SUBSCRIBE").arg("news").query::<Vec<redis::Value>>(&mut shop).expect_err("a denial");
-    assert_eq!(await_finding(&lab, "@0", "notice no-failover", "no sentinel is connected")["state"], "ok");
+    assert_eq!(await_finding(&lab, "@0", "notice no-failover", "no sentinel is subscribed")["state"], "ok");
 
     let arguments = "@0 --user monitor -a look";
     assert_eq!(await_finding(&lab, arguments, "notice not-checked", "whether one lacks")["state"], "ok");
+    await_finding(&lab, arguments, "notice no-failover", "no replica is promoted automatically");
     assert!(!format!("{:?}", lab.call::<redis::Value>(0, "ACL LOG")).contains("monitor"));
     lab.call::<()>(0, "ACL SETUSER monitor +client|list");
-    await_finding(&lab, arguments, "notice no-failover", "no sentinel is connected");
+    await_finding(&lab, arguments, "notice no-failover", "no sentinel is subscribed");
 }
 
 #[test]

@@ -128,8 +128,9 @@ async fn check_from_server(request: &Request<'_>) -> Result<Report> {
     let settings = checker.readable_settings(&results, Notice);
     if let Some(has_subscribers) = has_subscribers {
         let findings = check_muted_sentinels(client, &survey, &results).await;
-        if findings.is_empty() && !has_subscribers && has_replicas {
-            let message = format!("no sentinel is connected to {source}, so no replica is promoted automatically");
+        let has_muted_sentinels = findings.iter().any(|finding| finding.code == "peer-access");
+        if !has_muted_sentinels && !has_subscribers && has_replicas {
+            let message = format!("no sentinel is subscribed to {source}, so no replica is promoted automatically");
             let remedy = "If you run sentinels, repeat the check with the address of one.";
             checker.add(Notice, "no-failover", message, remedy);
         }
