@@ -116,6 +116,22 @@ fn a_replica_that_is_monitored_as_a_master_is_not_promoted() {
 }
 
 #[test]
+fn after_a_failover_without_the_sentinels_the_remedy_restores_the_name() {
+    let group = Group::healthy(&PLAIN, "");
+    group.call::<()>(MASTER, "FAILOVER");
+    group.await_info(REPLICA, "role:master");
+    let report = await_finding(&group.lab, "@2", "critical disagreement", ":@0 should be the master");
+    let remedy = remedy(&report, "disagreement");
+    assert!(remedy.contains("auth-pass"), "{remedy}");
+    for command in remedy.split('`').skip(1).step_by(2) {
+        group.call_sentinels(command);
+    }
+    await_ok(&group.lab, "@2 --master-name cache", 5);
+    let (_, port): (String, u16) = group.call(2, "SENTINEL GET-MASTER-ADDR-BY-NAME cache");
+    assert_eq!(port, group.lab.port(REPLICA));
+}
+
+#[test]
 fn servers_that_replicate_each_other_need_a_promotion() {
     let group = Group::healthy(&PLAIN, "");
     group.call::<()>(MASTER, "REPLICAOF 127.0.0.1 @1");

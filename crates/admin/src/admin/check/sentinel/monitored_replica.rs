@@ -20,11 +20,14 @@ impl Checker<'_> {
         let Some(monitored) = group.master() else { return };
         let Some(sentinel) = group.sentinels.reachable.first() else { return };
         let name = sentinel.master.fields.text("name");
+        let quorum = sentinel.master.fields.text("quorum");
         let master = &actual.address;
         let message = format!("{} should be the master, but is a replica of {master}", monitored.address);
         let mut remedy = format!(
             "If this persists, run `SENTINEL REMOVE {name}` on every sentinel. Unless they monitor {master} under \
-             another name, add it with SENTINEL MONITOR."
+             another name, then run `SENTINEL MONITOR {name} {} {} {quorum}` on each without delay, because \
+             clients find no master meanwhile. Restore the name's settings, such as auth-pass, with SENTINEL SET.",
+            master.host, master.port
         );
         if actual.error.is_some() {
             remedy += &format!(
