@@ -36,12 +36,12 @@ fn tables_with_short_keys_iterate_as_on_redis() {
 
 #[test]
 fn the_name_of_a_chunk_survives_garbage_collection_in_its_reader() {
-    // After an empty first piece the lexer calls the reader again, before any function refers to the name.
+    // The lexer first calls the reader before any function refers to the name.
     let script = "
         local calls, reused = 0, {}
         local chunk = load(function()
           calls = calls + 1
-          if calls ~= 2 then return nil end
+          if calls > 1 then return nil end
           collectgarbage()
           for i = 1, 1000 do reused[i] = '=' .. 100000 + i end
           return 'error(\"x\")'
@@ -125,4 +125,21 @@ fn bytecode_is_never_loaded() {
     let script = "return select(2, loadstring(string.dump(function() end), '=code'))";
     let error = Lua::new().load(script).eval::<String>().expect("an error message");
     assert_eq!(error, "code:1: unexpected symbol near 'char(27)'");
+}
+
+#[test]
+fn lua_has_no_function_that_accesses_the_operating_system() {
+    let script = "
+        local names = {}
+        for _, library in ipairs{os, io, package} do
+          for name, value in pairs(library) do
+            if type(value) == 'function' then names[#names + 1] = name end
+          end
+        end
+        for _, name in ipairs{'dofile', 'loadfile', 'print', 'require', 'module'} do
+          if _G[name] then names[#names + 1] = name end
+        end
+        return table.concat(names, ' ')";
+    // This `loadlib` is mlua's, and only raises an error.
+    assert_eq!(Lua::new().load(script).eval::<String>().expect("the names"), "clock loadlib");
 }

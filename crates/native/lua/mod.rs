@@ -66,7 +66,9 @@ fn compile_lua(sources: &Path, out: &Path) {
     let files = std::fs::read_dir(sources).expect("the sources of Lua").map(|file| file.expect("a file").file_name());
     let mut names: Vec<String> =
         files.filter_map(|name| name.into_string().ok()).filter(|name| name.ends_with(".c")).collect();
+    names.retain(|name| !patches::OMITTED_FILES.contains(&name.as_str()));
     names.sort();
+    names.push("lua_sandbox.c".to_owned());
     let unit = out.join("lua.c");
     let includes: String = names.iter().map(|name| format!("#include \"{name}\"\n")).collect();
     // Lua defines a macro `getline`, which conflicts with the function in stdio.h.

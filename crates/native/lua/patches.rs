@@ -8,7 +8,101 @@ pub struct Patch {
     pub count: usize,
 }
 
+/// The libraries `io`, `debug` and `package`, which are not compiled. lua_sandbox.c has empty replacements.
+pub const OMITTED_FILES: [&str; 3] = ["liolib.c", "ldblib.c", "loadlib.c"];
+
 pub const PATCHES: &[Patch] = &[
+    // A table can be read-only. Every write to an existing table gets its slot from `luaH_set` or `luaH_setnum`: the
+    // third setter, `luaH_setstr`, only fills tables that its callers have just created.
+    Patch {
+        file: "lobject.h",
+        old: "  lu_byte lsizenode;",
+        new: "  lu_byte readonly;\n  lu_byte lsizenode;",
+        count: 1,
+    },
+    Patch {
+        file: "ltable.c",
+        old: "  t->metatable = NULL;\n",
+        new: "  t->metatable = NULL;\n  t->readonly = 0;\n",
+        count: 1,
+    },
+    Patch {
+        file: "ltable.h",
+        old: "#define key2tval(n)",
+        new: r#"#define luaH_checkwritable(L,t) \
+  ((t)->readonly ? luaG_runerror(L, "Attempt to modify a readonly table") : (void)0)
+
+#define key2tval(n)"#,
+        count: 1,
+    },
+    Patch {
+        file: "ltable.c",
+        old: "TValue *luaH_set (lua_State *L, Table *t, const TValue *key) {\n",
+        new: "TValue *luaH_set (lua_State *L, Table *t, const TValue *key) {\n  luaH_checkwritable(L, t);\n",
+        count: 1,
+    },
+    Patch {
+        file: "ltable.c",
+        old: "TValue *luaH_setnum (lua_State *L, Table *t, int key) {\n",
+        new: "TValue *luaH_setnum (lua_State *L, Table *t, int key) {\n  luaH_checkwritable(L, t);\n",
+        count: 1,
+    },
+    Patch {
+        file: "lapi.c",
+        old: "      hvalue(obj)->metatable = mt;\n",
+        new: "      luaH_checkwritable(L, hvalue(obj));\n      hvalue(obj)->metatable = mt;\n",
+        count: 1,
+    },
+    // No function accesses files, processes or the environment. The compiler drops those that nothing refers to.
+    Patch { file: "lbaselib.c", old: "  {\"dofile\", luaB_dofile},\n", new: "", count: 1 },
+    Patch { file: "lbaselib.c", old: "  {\"loadfile\", luaB_loadfile},\n", new: "", count: 1 },
+    Patch { file: "lbaselib.c", old: "  {\"print\", luaB_print},\n", new: "", count: 1 },
+    Patch { file: "lauxlib.c", old: "typedef struct LoadF {", new: "#if 0\ntypedef struct LoadF {", count: 1 },
+    Patch { file: "lauxlib.c", old: "typedef struct LoadS {", new: "#endif\ntypedef struct LoadS {", count: 1 },
+    Patch { file: "loslib.c", old: "  {\"date\",", new: "#if 0\n  {\"date\",", count: 1 },
+    Patch { file: "loslib.c", old: "  {NULL, NULL}", new: "#endif\n  {NULL, NULL}", count: 1 },
+    // `load`, `table.foreach`, `foreachi` and `sort` can run for minutes without a VM instruction. Count each of their
+    // steps as five instructions, so that the hook can suspend or kill the script.
+    Patch {
+        file: "lbaselib.c",
+        old: "static const char *generic_reader (lua_State *L, void *ud, size_t *size) {\n",
+        new: "static void count_step (lua_State *L) {
+  if (!(L->hookmask & LUA_MASKCOUNT)) return;
+  L->hookcount -= 5;
+  if (L->hookcount > 0) return;
+  resethookcount(L);
+  luaD_callhook(L, LUA_HOOKCOUNT, -1);
+}
+
+static const char *generic_reader (lua_State *L, void *ud, size_t *size) {
+  count_step(L);\n",
+        count: 1,
+    },
+    Patch {
+        file: "ltablib.c",
+        old: "    lua_pushvalue(L, 2);  /* function */\n",
+        new: "    count_step(L);\n    lua_pushvalue(L, 2);\n",
+        count: 2,
+    },
+    Patch {
+        file: "ltablib.c",
+        old: "static int sort_comp (lua_State *L, int a, int b) {\n",
+        new: "static int sort_comp (lua_State *L, int a, int b) {\n  count_step(L);\n",
+        count: 1,
+    },
+    // The functions of russet-lua's prelude have no source position in error messages, like C functions.
+    Patch {
+        file: "ldebug.c",
+        old: "  if (pc < 0)\n",
+        new: "  if (pc < 0 || strcmp(getstr(ci_func(ci)->l.p->source), \"=russet\") == 0)\n",
+        count: 1,
+    },
+    Patch {
+        file: "ldebug.c",
+        old: "if (isLua(ci)) {  /* is Lua code? */",
+        new: "if (currentline(L, ci) >= 0) {",
+        count: 1,
+    },
     // Lua formats numbers, parses numbers and compares strings through functions that are faster or can yield.
     Patch {
         file: "luaconf.h",
@@ -40,6 +134,7 @@ pub const PATCHES: &[Patch] = &[
     },
     // Lua does not verify bytecode, so crafted bytecode can run native code. Parse every chunk as source code.
     Patch { file: "ldo.c", old: "(c == LUA_SIGNATURE[0]) ? luaU_undump : luaY_parser", new: "luaY_parser", count: 1 },
+    Patch { file: "ldo.c", old: "  int c = luaZ_lookahead(p->z);\n", new: "", count: 1 },
     // CVE-2025-49844: nothing refers to the chunk's name while the lexer reads its first character. The reader may run
     // the garbage collector, which frees the name. Keep the name on the stack during parsing.
     Patch {
