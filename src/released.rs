@@ -151,7 +151,7 @@ pub mod scripting {
             pub use russet_lua::scripting::ffi::lua_tables::*;
 
             #[doc(hidden)]
-            pub use russet_lua::released::{lists, moving};
+            pub use russet_lua::released::{inserting, lists, moving, sort};
         }
     }
 }

@@ -233,6 +233,7 @@ fn every_kind_of_endless_script_can_be_killed() {
             "while true do loadstring('return 1')() end",
             "while true do load(function() return nil end) end",
             "load(function() return ' ' end)",
+            "load(gcinfo)",
             "while true do (' '):rep(100):gsub(' ',function() end) end",
             "return ('a'):rep(30):find(('a*'):rep(30)..'b')",
             "return ('a'):rep(1e4):find('.-.-.-.-.-.-.-.-b')",

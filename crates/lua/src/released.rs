@@ -2,7 +2,7 @@
 
 use crate::scripting::engine::{Engine, Step};
 
-pub use crate::scripting::ffi::released::{lists, moving};
+pub use crate::scripting::ffi::released::{inserting, lists, moving, sort};
 
 #[doc(hidden)]
 impl Engine {

@@ -283,8 +283,7 @@ impl Lua {
             format!("local ok, e = pcall(function() error({value}) end) return {{tostring(ok), e}}"),
             format!("{SHOW} return all(pcall(function() error({value}) end))"),
             format!("{SHOW} return all(xpcall(function() error({value}) end, function(e) return show(e) end))"),
-            // Russet's pcall is a Lua function, so higher error levels refer to different stack frames.
-            format!("{SHOW} return all(pcall(error, {value}, {}))", self.pick(&["0", "1", "-1"])),
+            format!("{SHOW} return all(pcall(error, {value}, {}))", self.pick(&["0", "1", "2", "-1"])),
             format!("assert({value})"),
             format!("assert(false, {value})"),
             format!("return assert({value}, {string})"),

@@ -50,7 +50,6 @@ fn a_script_sees_its_own_keys_and_arguments_only() {
          > EVAL 'return KEYS[2] or 0' 1 a
          (int) 0",
     );
-    // Many strings make tables of their own, which do not stay.
     let mut node = TestNode::new(&[]);
     let many: String = (0..200).map(|number| format!(" {number}")).collect();
     assert_eq!(node.ask(&format!("EVAL 'return #KEYS + tonumber(KEYS[200]) + #ARGV' 200{many}")), "(int) 399");
@@ -1061,31 +1060,176 @@ fn eval_refuses_bytecode() {
     refused(node.ask("SCRIPT LOAD \"\\x1bLua\""));
 }
 
-/// Whatever a script writes to a shared table, the scripts of other users would find there.
-#[test]
-fn every_table_that_scripts_share_is_read_only() {
-    let walk = "
-        local seen, writable = {}, {}
-        local function visit(value, path)
-          if type(value) == 'function' or value == nil or seen[value] then return end
-          seen[value] = true
-          visit(getmetatable(value), 'getmetatable(' .. path .. ')')
-          if type(value) ~= 'table' then return end
-          if pcall(rawset, value, 'planted', nil) then writable[#writable + 1] = path end
-          for name, field in pairs(value) do
-            if name ~= 'KEYS' and name ~= 'ARGV' then visit(field, path .. '.' .. name) end
-          end
-        end
-        visit(_G, '_G')
-        return seen[getmetatable('')] and seen[getmetatable(_G)] and writable";
-    let library = format!("#!lua name=walk\nredis.register_function('walk', function() {walk} end)");
+/// A node with the function `run`, which runs its argument, and the client `b`, authenticated as `bob`.
+fn node_with_two_users() -> TestNode {
     let mut node = TestNode::new(&[]);
-    for (request, reply) in
-        [(["EVAL", walk, "0"], "[]"), (["FUNCTION", "LOAD", &library], "walk"), (["FCALL", "walk", "0"], "[]")]
-    {
-        node.send("a", &encode(&request.map(|word| word.as_bytes().to_vec())));
-        assert_eq!(node.read("a").as_deref(), Some(reply), "{}", request[0]);
+    run(
+        &mut node,
+        r##"
+        > FUNCTION LOAD "#!lua name=l\nredis.register_function('run', function(_, a) return loadstring(a[1])() end)"
+        l
+        > ACL SETUSER bob on nopass +@all
+        OK
+        b> AUTH bob x
+        OK
+        "##,
+    );
+    node
+}
+
+#[test]
+fn the_options_of_cjson_belong_to_the_user_and_last_until_a_flush() {
+    run(
+        &mut node_with_two_users(),
+        r#"
+        b> EVAL_RO "return cjson.encode_number_precision(1)" 0
+        (int) 1
+        > EVAL "return cjson.encode({1234})" 0
+        "[1234]"
+        > EVAL "cjson.encode_number_precision(2) return cjson.encode({1234})" 0
+        "[1.2e+03]"
+        c> AUTH bob x
+        OK
+        c> EVAL "return cjson.encode({1234})" 0
+        "[1e+03]"
+        b> FCALL run 0 "return cjson.encode_number_precision()"
+        (int) 14
+        b> FCALL run 0 "return cjson.encode_number_precision(3)"
+        (int) 3
+        > FCALL run 0 "return cjson.encode({1234})"
+        "[1234]"
+        > EVAL "return cjson.encode({1234})" 0
+        "[1.2e+03]"
+        > SCRIPT FLUSH
+        OK
+        b> EVAL "return cjson.encode({1234})" 0
+        "[1234]"
+        b> FCALL run 0 "return cjson.encode({1234})"
+        "[1.23e+03]"
+        "#,
+    );
+}
+
+#[test]
+fn each_user_has_its_own_random_numbers() {
+    run(
+        &mut node_with_two_users(),
+        r#"
+        > EVAL "math.randomseed(7) return math.random(1000000)" 0
+        (int) 266445
+        b> EVAL "math.randomseed(7) return math.random(1000000)" 0
+        (int) 266445
+        > EVAL "return math.random(1000000)" 0
+        (int) 682036
+        > SCRIPT FLUSH
+        OK
+        b> FCALL run 0 "return math.random(1000000)"
+        (int) 682036
+        b> EVAL "return math.random(1000000)" 0
+        (int) 265491
+        "#,
+    );
+}
+
+#[test]
+fn a_script_does_not_change_the_collector_of_another_user() {
+    run(
+        &mut node_with_two_users(),
+        r#"
+        b> EVAL "return {collectgarbage('setpause', 100000), collectgarbage('setstepmul', 1)}" 0
+        [(int) 200 (int) 200]
+        > EVAL "return {collectgarbage('setpause', 200), collectgarbage('setstepmul', 200)}" 0
+        [(int) 200 (int) 200]
+        b> EVAL "return {collectgarbage('setpause', 200), collectgarbage('setstepmul', 200)}" 0
+        [(int) 100000 (int) 1]
+        b> EVAL "return collectgarbage('stop')" 0
+        (int) 0
+        > EVAL "for i = 1, 1e5 do local t = {} end return gcinfo() < 2000" 0
+        (int) 1
+        "#,
+    );
+}
+
+#[test]
+fn a_new_user_inherits_nothing_from_a_deleted_user_of_the_same_name() {
+    run(
+        &mut node_with_two_users(),
+        r#"
+        b> EVAL "math.randomseed(7) return cjson.encode_number_precision(1)" 0
+        (int) 1
+        > ACL DELUSER bob
+        (int) 1
+        > ACL SETUSER bob on nopass +@all
+        OK
+        c> AUTH bob x
+        OK
+        c> EVAL "return {cjson.encode_number_precision(), math.random(1000000) ~= 266445}" 0
+        [(int) 14 (int) 1]
+        "#,
+    );
+}
+
+#[test]
+fn cjson_can_mark_decoded_arrays_with_a_metatable() {
+    check(
+        r#"
+        > EVAL "return {cjson.decode_array_with_array_mt(), cjson.encode(cjson.decode('[]'))}" 0
+        [(nil) "{}"]
+        > EVAL "return cjson.decode_array_with_array_mt('on')" 0
+        (int) 1
+        > EVAL "return cjson.new().encode(cjson.decode('[[],{},[1]]'))" 0
+        "[[],{},[1]]"
+        > EVAL "local t = cjson.decode('[1]') t.a, t[100] = 1, 1 return {cjson.encode(t), next(getmetatable(t))}" 0
+        ["[1]" __is_cjson_array (int) 1]
+        > EVAL "getmetatable(cjson.decode('[]')).x = 1" 0
+        (error) ERR user_script:1: Attempt to modify a readonly table script: ...
+        > EVAL "return cjson.decode_array_with_array_mt(false)" 0
+        (nil)
+        > EVAL "return cjson.encode(setmetatable({a = 1}, {__is_cjson_array = 1}))" 0
+        "[]"
+        > EVAL "return cjson.encode(setmetatable({}, {__is_cjson_array = false}))" 0
+        "{}"
+        "#,
+    );
+}
+
+#[test]
+fn the_libraries_are_ordinary_tables() {
+    check(
+        r#"
+        > EVAL "local n = 0 table.foreach(math, function() n = n + 1 end) return n" 0
+        (int) 31
+        > EVAL "return #cmsgpack.pack(os)" 0
+        (int) 8
+        "#,
+    );
+}
+
+#[test]
+fn errors_show_no_wrapper_of_a_library_function() {
+    let cases = [
+        ("table.foreachi(long, function() error('x', 2) end)", "x"),
+        ("table.foreachi(long, function() error('x', 3) end)", "user_script:1: x"),
+        ("table.foreach(long, function() error('x', 3) end)", "user_script:1: x"),
+        ("table.sort(long, function() error('x', 3) end)", "user_script:1: x"),
+        ("error(select(2, pcall(error, 'x', 2)), 0)", "user_script:1: x"),
+        ("error(select(2, xpcall(function() error('x', 3) end, tostring)), 0)", "user_script:1: x"),
+        ("return xpcall(type)", "user_script:1: bad argument #2 to 'xpcall' (value expected)"),
+        ("return coroutine.resume(1)", "user_script:1: bad argument #1 to 'resume' (coroutine expected)"),
+        ("return loadstring('', {})", "user_script:1: bad argument #2 to 'loadstring' (string expected, got table)"),
+        ("return load(type, {})", "user_script:1: bad argument #2 to 'load' (string expected, got table)"),
+        ("return collectgarbage('x')", "user_script:1: bad argument #1 to 'collectgarbage' (invalid option 'x')"),
+        ("setmetatable(setmetatable({}, {__metatable = 1}), {})", "user_script:1: cannot change a protected metatable"),
+        ("('x'):rep(70000):gsub('x', _G)", "Script attempted to access nonexistent global variable 'x'"),
+    ];
+    let mut transcript = String::new();
+    for (code, error) in cases {
+        let script = format!(
+            "local long = {{}} for i = 1, 6000 do long[i] = i end return '<' .. select(2, pcall(function() {code} end)) .. ' >'"
+        );
+        transcript.push_str(&format!("> EVAL \"{script}\" 0\n\"<{error} >\"\n"));
     }
+    check(&transcript);
 }
 
 #[test]

@@ -1,92 +1,70 @@
 //! The script API beyond standard Lua: `redis` and `server`, the libraries, and bounded versions of `string` functions.
 
+use std::rc::Rc;
+
 use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 
 use super::ffi::lua_bounded::{self, Kind};
-use super::ffi::lua_tables;
 use super::ffi::machine::Exchange;
+use super::ffi::{lua_sandbox, lua_tables};
 use crate::base::log::{self, Level};
 use crate::base::sha::sha1_hex;
 use crate::base::shown::shown;
 use crate::base::texts::Texts;
 use crate::resp::Proto;
 
+use super::cjson::SharedOptions;
 use super::engine::{Call, Registration, Repeated, Versions, mode_of};
 use super::raise::{self, Raised, error_table, fail_table, integer_arg, number_arg, string_arg};
 use super::random::Random;
+use super::user::CurrentUser;
 use super::words::Words;
-use super::{bit, bounds, cjson, cmsgpack, convert, functions, global_use, patterns, structs, tables};
+use super::{bit, bounds, cjson, cmsgpack, convert, functions, patterns, structs, tables};
 
 const REPL_AOF: i64 = 1;
 const REPL_REPLICA: i64 = 2;
 
 /// The table of native functions that is passed to the prelude.
-pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<Table> {
+pub(super) fn natives(lua: &Lua, versions: Versions, user: &Rc<CurrentUser>, json: &SharedOptions) -> Result<Table> {
     let native = lua.create_table()?;
     native.raw_set("value_of", lua.create_function(raise::value_of)?)?;
-    native.raw_set("bad_argument", lua.create_function(bad_argument)?)?;
+    native.raw_set("freeze", lua.create_function(|lua, table: Table| lua_sandbox::freeze(lua, &table))?)?;
+    native.raw_set("wrap", lua.create_function(|lua, (target, convert)| lua_sandbox::wrap(lua, target, convert))?)?;
     let is_killed = |lua: &Lua, (): ()| Ok(mode_of(lua).borrow().killed().is_some());
     native.raw_set("is_killed", lua.create_function(is_killed)?)?;
     native.raw_set("pause", lua.create_function(|lua, (): ()| bounds::pause(lua))?)?;
     native.raw_set("where", lua.create_function(|lua, (): ()| Ok(raise::script_location(lua, 1).unzip()))?)?;
-    let state = random.clone();
-    native.raw_set("random", lua.create_function(move |lua, args: MultiValue| random_number(lua, &args, &state))?)?;
-    native.raw_set(
-        "randomseed",
-        lua.create_function(move |lua, args: MultiValue| {
-            random.seed(integer_arg(lua, &args, 0)? as u64);
-            Ok(())
-        })?,
-    )?;
+    let current = user.clone();
+    let random = move |lua: &Lua, args: MultiValue| current.with_random(|random| random_number(lua, &args, random));
+    native.raw_set("random", lua.create_function(random)?)?;
+    let current = user.clone();
+    let randomseed = move |lua: &Lua, args: MultiValue| {
+        let seed = integer_arg(lua, &args, 0)?;
+        current.with_random(|random| random.seed(seed as u64));
+        Ok(())
+    };
+    native.raw_set("randomseed", lua.create_function(randomseed)?)?;
+    let current = user.clone();
+    let note_collector_change = move |_: &Lua, (): ()| {
+        current.note_collector_change();
+        Ok(())
+    };
+    native.raw_set("note_collector_change", lua.create_function(note_collector_change)?)?;
     native.raw_set("string", patterns::library(lua)?)?;
     let own: Function = lua.globals().raw_get::<Table>("table")?.raw_get("concat")?;
     native.raw_set("concat", lua_bounded::bounded(lua, Kind::Concat, own, lua.create_function(tables::concat)?)?)?;
-    let sort = |lua: &Lua, (quickly, slowly, counted)| lua_tables::sort(lua, quickly, slowly, counted);
-    native.raw_set("sort", lua.create_function(sort)?)?;
-    let inserting = |lua: &Lua, (function, readonly, refusal)| lua_tables::inserting(lua, function, readonly, refusal);
-    native.raw_set("inserting", lua.create_function(inserting)?)?;
+    native.raw_set("sorting", lua.create_function(lua_tables::sorting)?)?;
+    native.raw_set("insertion", lua.create_function(lua_tables::insertion)?)?;
     native.raw_set("removing", lua.create_function(lua_tables::removing)?)?;
-    // Returns the index of the global environment that suits the script, as the Lua prelude numbers them.
-    let use_of = |_: &Lua, dump: mlua::LuaString| Ok(global_use::use_of(&dump.as_bytes()) as u8 + 1);
-    native.raw_set("use_of", lua.create_function(use_of)?)?;
     native.raw_set("bit", bit::library(lua)?)?;
     native.raw_set("struct", structs::library(lua)?)?;
     native.raw_set("cmsgpack", cmsgpack::library(lua)?)?;
-    native.raw_set("cjson", cjson::library(lua)?)?;
+    native.raw_set("cjson", cjson::library_with(lua, json)?)?;
     for words in [Words::Redis, Words::Valkey] {
         native.raw_set(words.table(), commands(lua, versions, words)?)?;
         native.raw_set(format!("{}_loading", words.table()), loading(lua, versions, words)?)?;
     }
     Ok(native)
-}
-
-/// Raises an argument error for a prelude function, given the argument's index, the expected type and the actual
-/// arguments.
-fn bad_argument(lua: &Lua, args: MultiValue) -> Result<()> {
-    let index = integer_arg(lua, &args, 0)?;
-    let mut what = string_arg(lua, &args, 1)?.to_string_lossy();
-    if !what.contains(' ') {
-        let got = args.get(index as usize + 1).map_or("no value", raise::type_name);
-        what = format!("{what} expected, got {got}");
-    }
-    let names = lua.inspect_stack(1, |this| {
-        let names = this.names();
-        (names.name.map(|name| name.into_owned()), names.name_what == Some("method"))
-    });
-    let (name, is_method) = names.unwrap_or_default();
-    let name = name.as_deref().unwrap_or("?");
-    let at = lua
-        .inspect_stack(2, |caller| match (caller.source().short_src, caller.current_line()) {
-            (Some(source), Some(line)) => format!("{source}:{line}: "),
-            _ => String::new(),
-        })
-        .unwrap_or_default();
-    let text = match index {
-        // A method's receiver does not count as an argument.
-        1 if is_method => format!("{at}calling '{name}' on bad self ({what})"),
-        _ => format!("{at}bad argument #{} to '{name}' ({what})", index - i64::from(is_method)),
-    };
-    Err(mlua::Error::external(Raised::Text(text.into_bytes())))
 }
 
 /// Implements `math.random`.

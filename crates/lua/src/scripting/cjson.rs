@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::ffi::lua_json;
+use super::ffi::{lua_json, lua_sandbox};
 use crate::base::number::{format_g, parse_f64};
 
 use super::bounds::Bounds;
@@ -25,8 +25,8 @@ enum InvalidNumbers {
     Null,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Options {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Options {
     sparse_convert: bool,
     sparse_ratio: i64,
     sparse_safe: i64,
@@ -36,21 +36,51 @@ struct Options {
     keep_buffer: bool,
     encode_invalid: InvalidNumbers,
     decode_invalid: InvalidNumbers,
+    marks_arrays: bool,
 }
 
-const DEFAULT: Options = Options {
-    sparse_convert: false,
-    sparse_ratio: 2,
-    sparse_safe: 10,
-    encode_max_depth: 1000,
-    decode_max_depth: 1000,
-    precision: 14,
-    keep_buffer: true,
-    encode_invalid: InvalidNumbers::Off,
-    decode_invalid: InvalidNumbers::On,
-};
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            sparse_convert: false,
+            sparse_ratio: 2,
+            sparse_safe: 10,
+            encode_max_depth: 1000,
+            decode_max_depth: 1000,
+            precision: 14,
+            keep_buffer: true,
+            encode_invalid: InvalidNumbers::Off,
+            decode_invalid: InvalidNumbers::On,
+            marks_arrays: false,
+        }
+    }
+}
 
-type Shared = Rc<Cell<Options>>;
+/// The options that the functions of one `cjson` table share.
+#[derive(Clone)]
+pub(super) struct SharedOptions {
+    options: Rc<Cell<Options>>,
+    /// Its first element is whether any option is changed: the fast paths in `ffi` support only the defaults.
+    changed: Table,
+}
+
+impl SharedOptions {
+    pub(super) fn new(lua: &Lua) -> Result<SharedOptions> {
+        Ok(SharedOptions { options: Rc::default(), changed: lua.create_sequence_from([false])? })
+    }
+
+    pub(super) fn get(&self) -> Options {
+        self.options.get()
+    }
+
+    pub(super) fn set(&self, options: Options) -> Result<()> {
+        if self.options.replace(options) == options {
+            return Ok(());
+        }
+        self.changed.raw_set(1, options != Options::default())
+    }
+}
+
 type Setter = fn(&Lua, &MultiValue, &mut Options) -> Result<MultiValue>;
 
 /// Creates a `cjson` table with its own options.
@@ -58,21 +88,23 @@ type Setter = fn(&Lua, &MultiValue, &mut Options) -> Result<MultiValue>;
 /// # Errors
 /// If memory is exhausted.
 pub fn library(lua: &Lua) -> Result<Table> {
-    let options: Shared = Rc::new(Cell::new(DEFAULT));
+    library_with(lua, &SharedOptions::new(lua)?)
+}
+
+/// Creates a `cjson` table that reads and changes these options.
+pub(super) fn library_with(lua: &Lua, options: &SharedOptions) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("_NAME", "cjson")?;
     table.raw_set("_VERSION", "2.1.0")?;
     table.raw_set("null", Value::NULL)?;
     table.raw_set("new", lua.create_function(|lua, _: MultiValue| library(lua))?)?;
-    // Set once any option has changed, because the fast paths in `ffi` support only the defaults.
-    let changed = lua.create_sequence_from([false])?;
     let own = options.clone();
     let at_length = lua.create_function(move |lua, args: MultiValue| encode(lua, &args, own.get()))?;
-    table.raw_set("encode", lua_json::encoder(lua, &changed, at_length)?)?;
+    table.raw_set("encode", lua_json::encoder(lua, &options.changed, at_length)?)?;
     let own = options.clone();
     let at_length = lua.create_function(move |lua, args: MultiValue| decode(lua, &args, own.get()))?;
-    table.raw_set("decode", lua_json::decoder(lua, &changed, at_length)?)?;
-    let setters: [(&str, Setter); 7] = [
+    table.raw_set("decode", lua_json::decoder(lua, &options.changed, at_length)?)?;
+    let setters: [(&str, Setter); 8] = [
         ("encode_sparse_array", |lua, args, options| {
             check_argument_count(lua, args, 3)?;
             flag(lua, args, 0, &mut options.sparse_convert)?;
@@ -89,23 +121,18 @@ pub fn library(lua: &Lua) -> Result<Table> {
             integer(lua, args, 0, (1, 14), &mut options.precision)?;
             Ok(MultiValue::from_iter([Value::Integer(options.precision)]))
         }),
-        ("encode_keep_buffer", |lua, args, options| {
-            check_argument_count(lua, args, 1)?;
-            flag(lua, args, 0, &mut options.keep_buffer)?;
-            Ok(MultiValue::from_iter([Value::Boolean(options.keep_buffer)]))
-        }),
+        ("encode_keep_buffer", |lua, args, options| switch(lua, args, &mut options.keep_buffer)),
+        ("decode_array_with_array_mt", |lua, args, options| switch(lua, args, &mut options.marks_arrays)),
         ("encode_invalid_numbers", |lua, args, options| invalid_numbers(lua, args, &mut options.encode_invalid, true)),
         ("decode_invalid_numbers", |lua, args, options| invalid_numbers(lua, args, &mut options.decode_invalid, false)),
     ];
     for (name, set) in setters {
         let own = options.clone();
-        let changed = changed.clone();
         let function = lua.create_function(move |lua, args: MultiValue| {
-            changed.raw_set(1, true)?;
             let mut options = own.get();
             let result = set(lua, &args, &mut options);
             // Options before an invalid argument still take effect.
-            own.set(options);
+            own.set(options)?;
             result
         })?;
         table.raw_set(name, function)?;
@@ -160,6 +187,12 @@ fn integer(lua: &Lua, args: &MultiValue, index: usize, (min, max): (i64, i64), v
     }
     *value = given;
     Ok(())
+}
+
+fn switch(lua: &Lua, args: &MultiValue, value: &mut bool) -> Result<MultiValue> {
+    check_argument_count(lua, args, 1)?;
+    flag(lua, args, 0, value)?;
+    Ok(MultiValue::from_iter([Value::Boolean(*value)]))
 }
 
 fn depth(lua: &Lua, args: &MultiValue, value: &mut i64) -> Result<MultiValue> {
@@ -261,6 +294,11 @@ impl Encoder<'_> {
 
     /// The length of the table as a JSON array, or None if it must be encoded as an object.
     fn array_len(&self, table: &Table) -> Result<Option<i64>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(lua_json::ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len() as i64));
+        }
         let mut count = 0;
         let mut last = 0;
         for pair in table.pairs::<Value, Value>() {
@@ -446,6 +484,11 @@ impl Decoder<'_> {
     fn array(&mut self, depth: usize) -> Result<Value> {
         self.check_depth(depth)?;
         let table = self.lua.create_table()?;
+        if self.options.marks_arrays {
+            let metatable = self.lua.create_table_from([(lua_json::ARRAY_MARK, true)])?;
+            lua_sandbox::freeze(self.lua, &metatable)?;
+            table.set_metatable(Some(metatable))?;
+        }
         let mut token = self.token();
         if matches!(token.kind, Kind::ArrayEnd) {
             return Ok(Value::Table(table));

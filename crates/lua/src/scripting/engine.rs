@@ -19,9 +19,11 @@ use crate::base::texts::Texts;
 use crate::resp::Proto;
 use crate::storage::alloc;
 
+use super::cjson::SharedOptions;
 use super::convert::up_to_nul;
 use super::raise::{self, Raised, value_of};
 use super::random::Random;
+use super::user::{CurrentUser, ScriptUser};
 use super::words::Words;
 use super::{api, bounds, convert};
 
@@ -132,6 +134,7 @@ enum Request {
         code: Vec<u8>,
     },
     Forget(Slot),
+    SwitchUser(Arc<ScriptUser>),
     Run(Arc<Run>),
     Load(Vec<u8>),
     Adopt(Vec<Slot>),
@@ -197,6 +200,8 @@ pub struct Engine {
     free: Vec<Slot>,
     /// The bytes of the running script's reply that `take_reply_part` has not returned.
     reply_part: Vec<u8>,
+    /// The argument of the last `switch_user`.
+    user: Option<Arc<ScriptUser>>,
 }
 
 impl Engine {
@@ -217,6 +222,7 @@ impl Engine {
             slots: 0,
             free: Vec::new(),
             reply_part: Vec::new(),
+            user: None,
         };
         engine.resume(Request::Continue);
         (!engine.machine.is_done()).then_some(engine)
@@ -261,6 +267,15 @@ impl Engine {
             self.slots += 1;
             Slot(self.slots)
         })
+    }
+
+    /// Runs the following scripts with this user's random numbers and settings.
+    #[inline]
+    pub(crate) fn switch_user(&mut self, user: &Arc<ScriptUser>) {
+        if !self.user.as_ref().is_some_and(|current| Arc::ptr_eq(current, user)) {
+            self.user = Some(user.clone());
+            self.execute(Request::SwitchUser(user.clone()));
+        }
     }
 
     /// Begins to run a script that was compiled, or a function that was adopted.
@@ -446,7 +461,9 @@ fn live(
     lua.set_app_data(mode.clone());
     bounds::set_memory_max(&lua, memory_max);
     lua.scope(|scope| {
-        let native = api::natives(&lua, versions, random)?;
+        let json = SharedOptions::new(&lua)?;
+        let user = Rc::new(CurrentUser::new(kind, random, json.clone()));
+        let native = api::natives(&lua, versions, &user, &json)?;
         let call = |lua: &Lua, args: MultiValue, words: Words| -> mlua::Result<Vec<u8>> {
             let call = api::call_of(lua, &args, words)?;
             bounds::killed(lua)?;
@@ -492,17 +509,15 @@ fn live(
         let engine = Parts {
             compile: parts.raw_get("compile")?,
             forget: parts.raw_get("forget")?,
-            runner: Runner::new(
+            runner: Runner::create(
                 &lua,
-                parts.raw_get("globals")?,
-                (parts.raw_get("quick")?, parts.raw_get("lending")?),
+                parts.raw_get("reused")?,
                 parts.raw_get("functions")?,
                 parts.raw_get("report")?,
             )?,
             load: parts.raw_get("load")?,
             adopt: parts.raw_get("adopt")?,
-            let_go: parts.raw_get("let_go")?,
-            tidy: parts.raw_get("tidy")?,
+            resume_watching: parts.raw_get("resume_watching")?,
         };
         for name in ["register", "call", "index"] {
             lua.set_named_registry_value(&format!("russet.{name}"), parts.raw_get::<Function>(name)?)?;
@@ -534,7 +549,7 @@ fn live(
                 if uncollected >= COLLECT_EVERY {
                     uncollected = 0;
                     collect_incrementally(&lua, &watcher);
-                    restore_state(&engine);
+                    resume_watching(&engine);
                 }
                 request = match request {
                     Request::Stop => return unwatch_garbage.call::<()>(()),
@@ -551,10 +566,18 @@ fn live(
                         end = engine.adopt.call(slots).map_or_else(|error| failed(&lua, error), |()| End::Done);
                         Request::Continue
                     }
+                    Request::SwitchUser(next) => {
+                        if let Err(error) = user.switch_to(next) {
+                            crate::base::log::warning(&format!("Cannot restore a user's cjson options: {error}"));
+                        }
+                        Request::Continue
+                    }
                     Request::Run(mut run) => {
+                        user.tune_collector(&lua);
                         begin(&lua, &mode, &watcher);
                         end = run_script(&lua, &mode, &engine, &mut run).unwrap_or_else(|error| failed(&lua, error));
                         end = killed_result(&mode, Some(&run.id)).unwrap_or(end);
+                        user.reset_collector(&lua);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
                         Request::Continue
                     }
@@ -566,7 +589,7 @@ fn live(
                         Request::Continue
                     }
                     Request::Collect => {
-                        if idle_cycles_left > 0 && collect_while_idle(&lua, &engine, &watcher) {
+                        if idle_cycles_left > 0 && run_collector_steps(&lua, &watcher) {
                             idle_cycles_left -= 1;
                         }
                         Request::Continue
@@ -588,8 +611,7 @@ struct Parts {
     runner: Runner,
     load: Function,
     adopt: Function,
-    let_go: Function,
-    tidy: Function,
+    resume_watching: Function,
 }
 
 /// The server interface for the fast paths in `ffi`.
@@ -737,14 +759,6 @@ fn collect_incrementally(lua: &Lua, watcher: &Watch) {
     run_collector_steps(lua, watcher);
 }
 
-/// Collects some garbage, including the arguments of the last script. Returns whether a cycle has ended.
-fn collect_while_idle(lua: &Lua, engine: &Parts, watcher: &Watch) -> bool {
-    if engine.let_go.call::<()>(()).is_err() {
-        crate::base::log::warning("Cannot release the arguments of the last script");
-    }
-    run_collector_steps(lua, watcher)
-}
-
 /// Runs up to `COLLECT_STEPS` steps of the collector. Returns whether its cycle has ended or failed.
 fn run_collector_steps(lua: &Lua, watcher: &Watch) -> bool {
     for _ in 0..COLLECT_STEPS {
@@ -800,18 +814,18 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
     let garbage_max =
         kept.clamp(GARBAGE_SMALL_MAX, GARBAGE_MAX).min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);
     if lua.used_memory().saturating_sub(kept) > garbage_max {
-        if engine.let_go.call::<()>(()).and_then(|()| collect_all(lua)).is_err() {
+        if collect_all(lua).is_err() {
             crate::base::log::warning("Lua garbage collection failed for a script");
         }
         watcher.collected.set(lua.used_memory());
-        restore_state(engine);
+        resume_watching(engine);
     }
 }
 
-/// Restores state that a script can have changed only through a raw write, or by running out of memory.
-fn restore_state(engine: &Parts) {
-    if engine.tidy.call::<()>(()).is_err() {
-        crate::base::log::warning("Cannot reset the read-only Lua tables after a script");
+/// Makes garbage collection cycles checkpoints again, if a script has ended that by running out of memory.
+fn resume_watching(engine: &Parts) {
+    if engine.resume_watching.call::<()>(()).is_err() {
+        crate::base::log::warning("Cannot watch the Lua garbage collector after a script");
     }
 }
 

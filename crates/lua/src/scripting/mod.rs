@@ -12,7 +12,6 @@ mod convert;
 pub mod engine;
 pub mod ffi;
 pub mod functions;
-mod global_use;
 mod msgpack_writer;
 mod patterns;
 mod raise;
@@ -20,6 +19,9 @@ mod random;
 pub mod shebang;
 pub mod structs;
 mod tables;
+#[cfg(test)]
+mod tests;
+pub(crate) mod user;
 pub mod words;
 
 pub use cache::{ScriptCache, Sha, Stay};

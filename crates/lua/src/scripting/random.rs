@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The initial seed.
 const SEED: u64 = 0x1234_abcd_330e;
 
-/// A generator that all Lua states of a server share, one at a time.
+/// A generator. Its clones share one sequence, and are used one at a time.
 #[derive(Clone, Debug)]
 pub struct Random(Arc<AtomicU64>);
 

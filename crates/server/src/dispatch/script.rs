@@ -67,6 +67,7 @@ pub(super) fn run(
         // The script must receive the replies of its commands, regardless of the CLIENT REPLY mode.
         ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP).or(ClientFlags::REPLY_SKIP_NEXT),
     );
+    server.metrics.ext.script_users.select(&mut engine, &client.user, &server.scripting.random);
     let client = client.id;
     let first_key = if server.cluster.is_some() { request.run.keys.iter().next() } else { None };
     let slot = first_key.map(|key| server.keyspace.slot_in(before.db, key));

@@ -36,6 +36,7 @@ pub struct ServerExt {
     pub(crate) defrag_progress: super::defrag_progress::DefragProgress,
     /// Where the running script's reply begins in its client's output, once a part of it has been written.
     pub(crate) script_reply_start: Option<Mark>,
+    pub(crate) script_users: super::scripting::ScriptUsers,
     pub(crate) stream_hold: Option<StreamHold>,
     /// Has the master's stream been held back since this replica last applied all that it had received?
     pub(crate) has_held_commands: bool,

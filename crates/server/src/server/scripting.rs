@@ -1,7 +1,11 @@
 //! The server's scripting state: the cached scripts, the Lua states, and the running script.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use russet_lua::internal::{ScriptUser, switch_user};
+
+use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::base::time::Now;
@@ -128,10 +132,33 @@ pub struct Scripting {
     /// Whether the script that called the running command is read-only. Meaningful only while `Keyspace::for_script` is
     /// set.
     pub is_caller_read_only: bool,
-    /// The state of `math.random`, which continues from script to script.
+    /// The default user's state of `math.random`, which continues from script to script.
     pub random: Random,
     /// The number of scripts that were evicted from the cache.
     pub evicted_scripts: u64,
+}
+
+/// The scripting state of the ACL users that have run a script, by name.
+#[derive(Debug, Default)]
+pub(crate) struct ScriptUsers(BTreeMap<Vec<u8>, Arc<ScriptUser>>);
+
+impl ScriptUsers {
+    /// Makes `engine` run its next script as the named user. `default_random` is the default user's generator.
+    pub(crate) fn select(&mut self, engine: &mut Engine, name: &[u8], default_random: &Random) {
+        if let Some(user) = self.0.get(name) {
+            switch_user(engine, user);
+            return;
+        }
+        let random = if name == DEFAULT_USER { default_random.clone() } else { Random::default() };
+        let user = Arc::new(ScriptUser::new(random));
+        switch_user(engine, &user);
+        self.0.insert(name.to_vec(), user);
+    }
+
+    /// Drops the state of deleted users. The empty name belongs to the master's stream and to files, and stays.
+    pub(crate) fn remove_deleted(&mut self, acl: &Acl) {
+        self.0.retain(|name, _| name.is_empty() || acl.user(name).is_some());
+    }
 }
 
 /// The memory of scripting, in bytes: that of the Lua states, and that of the server's own copies of scripts and

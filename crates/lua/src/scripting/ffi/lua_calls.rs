@@ -10,6 +10,7 @@ use std::ffi::{c_int, c_void};
 use mlua::{Function, Lua, Result, Table, Value, ffi};
 
 use super::lua_lists::{self, List};
+use super::lua_sandbox::{russet_lua_clear, russet_lua_reserve};
 use super::machine::{self, Exchange};
 use crate::base::number::{format_shortest, parse_i64};
 use crate::base::texts::Texts;
@@ -22,8 +23,6 @@ const KEPT_MAX: usize = 64 << 10;
 const LARGE_BYTES: usize = 1 << 20;
 /// Integers up to this value are formatted with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
-/// KEYS and ARGV tables with at most this many strings are reused.
-const REUSED_STRINGS_MAX: usize = 64;
 /// The maximum nesting depth of arrays in a command's reply.
 const DEPTH_MAX: usize = 1000;
 
@@ -280,43 +279,41 @@ pub struct Runner {
     other: Table,
     /// The registry index of `other`.
     other_registry_index: c_int,
+    /// The registry indexes of the tables KEYS and ARGV, if scripts find them among their globals.
+    reused: Option<[c_int; 2]>,
 }
 
 impl Runner {
-    /// Creates a runner for the scripts in `functions`, with `report` as the error handler. A script finds KEYS and
-    /// ARGV in its environment, which is `globals`, `quick` or `lending`; the tables in `lending` are reused between
-    /// scripts. If `globals` is None, keys and arguments are passed as function arguments instead.
-    ///
-    /// # Errors
-    /// If memory is exhausted.
-    pub fn new(
-        lua: &Lua,
-        globals: Option<Table>,
-        (quick, lending): (Table, Table),
-        functions: Table,
-        report: Function,
-    ) -> Result<Runner> {
+    /// Creates a runner for the scripts in `functions`, with `report` as the error handler. `reused` are the tables KEYS
+    /// and ARGV, which are filled before each script and cleared after it. Without them, a script gets new tables as
+    /// its arguments.
+    pub(crate) fn create(lua: &Lua, reused: Option<[Table; 2]>, functions: Table, report: Function) -> Result<Runner> {
         let other = lua.create_sequence_from([false])?;
+        let (keys, argv) = reused.as_ref().map(|[keys, argv]| (keys, argv)).unzip();
         let mut state = std::ptr::null_mut();
         let mut function = 0;
-        let mut other_registry_index = 0;
-        // SAFETY: eight values are on the stack, and become the upvalues of the closure that replaces them. It is kept
+        let mut registry_indexes = [0; 3];
+        // SAFETY: five values are on the stack, and become the upvalues of the closure that replaces them. It is kept
         // in the registry, and returned.
         let kept = unsafe {
-            lua.exec_raw((globals, functions, report, &other, quick, "KEYS", "ARGV", lending), |own| {
-                ffi::lua_pushvalue(own, -5);
-                other_registry_index = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
-                ffi::lua_pushcclosure(own, run_script, 8);
+            lua.exec_raw((functions, report, &other, keys, argv), |own| {
+                for (registry_index, stack_index) in registry_indexes.iter_mut().zip(-3..) {
+                    ffi::lua_pushvalue(own, stack_index);
+                    *registry_index = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
+                }
+                ffi::lua_pushcclosure(own, run_script, 5);
                 ffi::lua_pushvalue(own, -1);
                 state = own;
                 function = ffi::luaL_ref(own, ffi::LUA_REGISTRYINDEX);
             })?
         };
+        let [other_registry_index, keys_registry_index, argv_registry_index] = registry_indexes;
+        let reused = reused.map(|_| [keys_registry_index, argv_registry_index]);
         // SAFETY: the Lua state is alive, and reserved stack space is never released.
         if unsafe { ffi::lua_checkstack(state, 8 + lua_lists::STACK_SLOTS_NEEDED) } == 0 {
             return Err(mlua::Error::MemoryError("no room on the stack".to_owned()));
         }
-        Ok(Runner { state, function, _kept: kept, other, other_registry_index })
+        Ok(Runner { state, function, _kept: kept, other, other_registry_index, reused })
     }
 
     /// Runs a script. A table result is offered to `list`. Any other result, or a table that `list` declines, goes to
@@ -342,18 +339,11 @@ impl Runner {
         with: impl FnOnce(Returned<'_>) -> R,
     ) -> Result<R> {
         // SAFETY: `_kept` keeps the Lua state alive, and no code is running in it. Stack space is reserved for the
-        // pushed values. Errors are raised only inside `lua_pcall`. The result stays on the stack until `Guard` pops
+        // pushed values. Errors are raised only inside `lua_pcall`. The result stays on the stack until `Cleanup` pops
         // it.
         unsafe {
-            struct Guard(*mut ffi::lua_State, c_int);
-            impl Drop for Guard {
-                fn drop(&mut self) {
-                    // SAFETY: the guard does not outlive the call.
-                    unsafe { ffi::lua_settop(self.0, self.1) };
-                }
-            }
             let state = self.state;
-            let _guard = Guard(state, ffi::lua_gettop(state));
+            let _cleanup = Cleanup { runner: self, top: ffi::lua_gettop(state) };
             ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.function as _);
             ffi::lua_pushlightuserdata(state, std::ptr::from_mut(run).cast::<c_void>());
             if ffi::lua_pcall(state, 1, 2, 0) != ffi::LUA_OK {
@@ -387,36 +377,51 @@ impl Runner {
     }
 }
 
+/// Removes what a script has left in the Lua state, however the script ended: its result, and all that it has put into
+/// KEYS and ARGV.
+struct Cleanup<'a> {
+    runner: &'a Runner,
+    /// The height of the stack before the script.
+    top: c_int,
+}
+
+impl Drop for Cleanup<'_> {
+    fn drop(&mut self) {
+        let state = self.runner.state;
+        // SAFETY: as in `invoke`. The registry has writable tables at these indexes, so clearing raises no error.
+        unsafe {
+            if let Some(registry_indexes) = self.runner.reused {
+                for registry_index in registry_indexes {
+                    ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, registry_index.into());
+                    russet_lua_clear(state, -1);
+                }
+            }
+            ffi::lua_settop(state, self.top);
+        }
+    }
+}
+
 unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
+    let [functions, report, other, keys, argv] = [1, 2, 3, 4, 5].map(ffi::lua_upvalueindex);
     // SAFETY: only `Runner::invoke` calls this, with an `Invocation` that it borrows exclusively. Lua guarantees twenty
     // free stack slots.
     unsafe {
         let run = ffi::lua_touserdata(state, 1).cast::<Invocation<'_>>();
         ffi::lua_settop(state, 0);
-        ffi::lua_pushvalue(state, ffi::lua_upvalueindex(3));
-        ffi::lua_rawgeti(state, ffi::lua_upvalueindex(2), (*run).slot as _);
-        let mut given = 0;
-        if ffi::lua_type(state, ffi::lua_upvalueindex(1)) == ffi::LUA_TTABLE {
-            ffi::lua_getfenv(state, 2);
-            let is_lent = ffi::lua_rawequal(state, 3, ffi::lua_upvalueindex(8)) != 0;
-            if !is_lent && ffi::lua_rawequal(state, 3, ffi::lua_upvalueindex(5)) == 0 {
-                ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
-                ffi::lua_replace(state, 3);
+        ffi::lua_pushvalue(state, report);
+        ffi::lua_rawgeti(state, functions, (*run).slot as _);
+        let are_reused = ffi::lua_type(state, keys) == ffi::LUA_TTABLE;
+        for (reused, texts) in [(keys, (*run).keys), (argv, (*run).args.as_ref())] {
+            let count = c_int::try_from(texts.len()).unwrap_or(0);
+            if are_reused {
+                russet_lua_reserve(state, reused, count);
+                fill_table(state, reused, texts);
+            } else {
+                ffi::lua_createtable(state, count, 0);
+                fill_table(state, ffi::lua_gettop(state), texts);
             }
-            for (name, texts) in [(6, (*run).keys), (7, (*run).args.as_ref())] {
-                let name = ffi::lua_upvalueindex(name);
-                if !is_lent || !refill_table(state, name, texts) {
-                    ffi::lua_pushvalue(state, name);
-                    push_texts(state, texts);
-                    ffi::lua_rawset(state, 3);
-                }
-            }
-            ffi::lua_settop(state, 2);
-        } else {
-            push_texts(state, (*run).keys);
-            push_texts(state, (*run).args.as_ref());
-            given = 2;
         }
+        let given = if are_reused { 0 } else { 2 };
         if let Cow::Owned(args) = &mut (*run).args {
             *args = Texts::default();
         }
@@ -424,7 +429,7 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
         let is_simple =
             matches!(ffi::lua_type(state, -1), ffi::LUA_TNIL | ffi::LUA_TBOOLEAN | ffi::LUA_TNUMBER | ffi::LUA_TSTRING);
         if !is_done || !is_simple {
-            ffi::lua_rawseti(state, ffi::lua_upvalueindex(4), 1);
+            ffi::lua_rawseti(state, other, 1);
             ffi::lua_pushlightuserdata(state, std::ptr::null_mut());
         }
         ffi::lua_pushboolean(state, c_int::from(is_done));
@@ -433,44 +438,16 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Refills a table with `texts`. The table is a field of the environment at stack index 3, and its key is at stack
-/// index `name`. False if a new table is needed.
+/// Stores `texts` as the elements of the table at the index `table`.
 ///
 /// # Safety
-/// The stack must have four free slots.
-unsafe fn refill_table(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> bool {
+/// The stack must have a free slot, and `table` must not be relative to its top.
+unsafe fn fill_table(state: *mut ffi::lua_State, table: c_int, texts: &Texts) {
     // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {
-        ffi::lua_pushvalue(state, name);
-        let is_there = ffi::lua_rawget(state, 3) == ffi::LUA_TTABLE;
-        let before = if is_there { ffi::lua_objlen(state, -1) } else { 0 };
-        let serves = is_there && before <= REUSED_STRINGS_MAX && texts.len() <= REUSED_STRINGS_MAX;
-        if serves {
-            for (index, text) in (1..).zip(texts.iter()) {
-                ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len());
-                ffi::lua_rawseti(state, -2, index);
-            }
-            for index in texts.len() + 1..=before {
-                ffi::lua_pushnil(state);
-                ffi::lua_rawseti(state, -2, index as _);
-            }
-        }
-        ffi::lua_settop(state, -2);
-        serves
-    }
-}
-
-/// Pushes a list of strings.
-///
-/// # Safety
-/// The stack must have four free slots.
-unsafe fn push_texts(state: *mut ffi::lua_State, texts: &Texts) {
-    // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
-    unsafe {
-        ffi::lua_createtable(state, c_int::try_from(texts.len()).unwrap_or(0), 0);
         for (index, text) in (1..).zip(texts.iter()) {
             ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len());
-            ffi::lua_rawseti(state, -2, index);
+            ffi::lua_rawseti(state, table, index);
         }
     }
 }

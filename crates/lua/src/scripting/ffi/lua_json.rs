@@ -3,7 +3,7 @@
 //!
 //! A Lua error unwinds these frames by longjmp, so none owns anything that needs dropping.
 
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 
 use mlua::{Function, Lua, Result, Table, ffi};
 
@@ -12,6 +12,8 @@ use super::lua_calls::{call_slow_path, push_owned};
 use super::machine;
 use crate::base::number::format_g;
 
+/// A table whose metatable has this field is encoded as an array, whatever its keys are.
+pub(crate) const ARRAY_MARK: &CStr = c"__is_cjson_array";
 /// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 100;
 /// Integers up to this value are formatted without losing digits.
@@ -21,7 +23,7 @@ const DIGITS: usize = 14;
 /// count.
 const SPARSE_SAFE: i64 = 10;
 
-/// Creates `cjson.encode`. `at_length` is the slow path for uncommon cases, and for all calls once `options[1]` is
+/// Creates `cjson.encode`. `at_length` is the slow path for uncommon cases, and for all calls while `options[1]` is
 /// true.
 ///
 /// # Errors
@@ -48,7 +50,7 @@ fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_C
     }
 }
 
-/// Is there one argument, and are the options still the defaults?
+/// Is there one argument, and are the options the defaults?
 ///
 /// # Safety
 /// A closure created by this module must be running.
@@ -193,6 +195,9 @@ unsafe fn write_table(state: *mut ffi::lua_State, out: *mut Vec<u8>, depth: usiz
     }
     // SAFETY: the caller upholds this function's safety contract. The stack has eight free slots.
     unsafe {
+        if ffi::luaL_getmetafield(state, -1, ARRAY_MARK.as_ptr()) != ffi::LUA_TNIL {
+            return false;
+        }
         let Some(len) = array_len(state) else { return false };
         if len > 0 {
             (*out).push(b'[');

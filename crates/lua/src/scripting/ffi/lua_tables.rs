@@ -1,16 +1,16 @@
-//! Interruptible `table` and `string` functions. Sorting and per-byte conversions use Lua's implementation for small
-//! inputs only, and so do insert and remove. The wrappers are C functions, which keep Lua's error messages and are
-//! cheap: a type check in Lua costs a third of sorting five elements.
+//! Wrappers of `table` and `string` functions. Per-byte conversions, insert and remove use Lua's implementation for
+//! small inputs only, because it cannot be interrupted. The wrappers are C functions, which keep Lua's error messages
+//! and are cheap: a type check in Lua costs a third of sorting five elements.
 
 use std::ffi::c_int;
 
-use mlua::{Function, Lua, Result, Table, Value, ffi};
+use mlua::{Function, Lua, Result, ffi};
 use smallvec::SmallVec;
 
 use super::machine;
 
-/// Lua's own sort handles up to this many elements. At worst it makes a few million comparisons.
-const LUA_SORT_ELEMENTS_MAX: usize = 5000;
+/// `sort_numbers`, which cannot be interrupted, handles up to this many elements.
+const SORTED_NUMBERS_MAX: usize = 5000;
 /// Lua's own per-byte functions handle strings of up to this length.
 const SHORT_BYTES: usize = 64 << 10;
 /// The cost per element of sorting a few thousand elements, in bytes copied.
@@ -27,14 +27,10 @@ struct Shift {
     len: c_int,
 }
 
-/// Creates `table.sort`. `quickly` is Lua's own function, and `slowly` is an interruptible replacement. `counted` wraps
-/// a comparison function so that its instructions are counted.
-///
-/// # Errors
-/// If memory is exhausted.
-pub fn sort(lua: &Lua, quickly: Function, slowly: Function, counted: Function) -> Result<Function> {
-    // SAFETY: three values are on the stack, and become the upvalues of the closure that replaces them.
-    unsafe { lua.exec_raw((quickly, slowly, counted), |state| ffi::lua_pushcclosure(state, sort_either, 3)) }
+/// Wraps Lua's `table.sort` with a fast path for numbers.
+pub(crate) fn sorting(lua: &Lua, function: Function) -> Result<Function> {
+    // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
+    unsafe { lua.exec_raw(function, |state| ffi::lua_pushcclosure(state, sort_either, 1)) }
 }
 
 /// Wraps a string function. Short strings use `quickly`, Lua's own function; long ones use `slowly`, a replacement that
@@ -47,14 +43,10 @@ pub fn of_text(lua: &Lua, quickly: Function, slowly: Function) -> Result<Functio
     unsafe { lua.exec_raw((quickly, slowly), |state| ffi::lua_pushcclosure(state, by_length, 2)) }
 }
 
-/// Wraps Lua's `table.insert`, which shifts elements if given a position. Raises `refusal` for tables that are keys of
-/// `readonly`.
-///
-/// # Errors
-/// If memory is exhausted.
-pub fn inserting(lua: &Lua, function: Function, readonly: Table, refusal: Value) -> Result<Function> {
-    // SAFETY: three values are on the stack, and become the upvalues of the closure that replaces them.
-    unsafe { lua.exec_raw((function, readonly, refusal), |state| ffi::lua_pushcclosure(state, insert, 3)) }
+/// Wraps Lua's `table.insert`, which shifts elements if given a position.
+pub(crate) fn insertion(lua: &Lua, function: Function) -> Result<Function> {
+    // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
+    unsafe { lua.exec_raw(function, |state| ffi::lua_pushcclosure(state, insert, 1)) }
 }
 
 /// Wraps Lua's `table.remove`, which shifts elements if given a position.
@@ -68,19 +60,10 @@ pub fn removing(lua: &Lua, function: Function) -> Result<Function> {
 
 /// The wrapper of `table.insert`. No local has a destructor, so a Lua error may unwind through this frame.
 unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments. The second upvalue is a table.
+    // SAFETY: Lua calls this with its arguments.
     unsafe {
-        // Every read-only table has a metatable, so other tables need no check.
-        if ffi::lua_getmetatable(state, 1) != 0 {
-            ffi::lua_settop(state, -2);
-            ffi::lua_pushvalue(state, 1);
-            if ffi::lua_rawget(state, ffi::lua_upvalueindex(2)) != ffi::LUA_TNIL {
-                ffi::lua_pushvalue(state, ffi::lua_upvalueindex(3));
-                ffi::lua_error(state);
-            }
-            ffi::lua_settop(state, -2);
-        } else if ffi::lua_gettop(state) == 2 && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
-            // The common case: appending to a plain table.
+        if ffi::lua_gettop(state) == 2 && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
+            // The common case: appending.
             ffi::lua_rawseti(state, 1, (ffi::lua_objlen(state, 1) + 1) as _);
             return 0;
         }
@@ -177,26 +160,14 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments and twenty free stack slots. The first upvalue is Lua's function for
     // sorting, which has no upvalues of its own and may run in this frame.
     unsafe {
-        let is_proper = ffi::lua_type(state, 1) == ffi::LUA_TTABLE
-            && matches!(ffi::lua_type(state, 2), ffi::LUA_TNONE | ffi::LUA_TNIL | ffi::LUA_TFUNCTION);
-        if is_proper && ffi::lua_objlen(state, 1) > LUA_SORT_ELEMENTS_MAX {
-            ffi::lua_settop(state, 2);
-            if ffi::lua_type(state, 2) == ffi::LUA_TNIL {
-                ffi::lua_pushvalue(state, ffi::lua_upvalueindex(2));
-                ffi::lua_pushvalue(state, 1);
-                ffi::lua_call(state, 1, 0);
-                return 0;
-            }
-            ffi::lua_pushvalue(state, ffi::lua_upvalueindex(3));
-            ffi::lua_insert(state, 2);
-            ffi::lua_call(state, 1, 1);
-        }
-        if is_proper {
+        let has_comparator = !matches!(ffi::lua_type(state, 2), ffi::LUA_TNONE | ffi::LUA_TNIL);
+        if ffi::lua_type(state, 1) == ffi::LUA_TTABLE && !has_comparator {
             let len = ffi::lua_objlen(state, 1);
-            machine::note_work(len.saturating_mul(SORT_WORK));
-            if len <= LUA_SORT_ELEMENTS_MAX && ffi::lua_type(state, 2) != ffi::LUA_TFUNCTION && sort_numbers(state, len)
-            {
-                return 0;
+            if len <= SORTED_NUMBERS_MAX {
+                machine::note_work(len * SORT_WORK);
+                if sort_numbers(state, len) {
+                    return 0;
+                }
             }
         }
         match ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)) {
@@ -213,7 +184,8 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
 /// The stack must have a free slot.
 unsafe fn sort_numbers(state: *mut ffi::lua_State, len: usize) -> bool {
     let mut numbers: SmallVec<[f64; 64]> = SmallVec::with_capacity(len);
-    // SAFETY: by the contract. None of these functions raises an error: every key that is written to has a value already.
+    // SAFETY: by the contract. None of these functions raises an error: every key that is written to has a value
+    // already, and no read-only table has integer keys.
     unsafe {
         for index in 1..=len {
             ffi::lua_rawgeti(state, 1, index as _);

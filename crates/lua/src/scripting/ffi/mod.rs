@@ -11,6 +11,7 @@ pub mod lua_json;
 pub mod lua_lists;
 pub mod lua_msgpack;
 pub(super) mod lua_msgpack_pack;
+pub(super) mod lua_sandbox;
 pub mod lua_tables;
 pub mod machine;
 pub(crate) mod released;

@@ -1,10 +1,43 @@
-//! Functions that earlier releases exported from `lua_tables`. The engine does not use them.
+//! Functions that earlier releases exported from `lua_calls` and `lua_tables`. The engine does not use them.
 
 use std::ffi::c_int;
 
 use mlua::{BString, Function, Lua, Result, Table, Value, ffi};
 
-use super::lua_tables::count_moves_and_delegate;
+use super::lua_calls::Runner;
+use super::lua_tables::{count_moves_and_delegate, sorting};
+
+#[doc(hidden)]
+impl Runner {
+    /// Creates a runner whose scripts find KEYS and ARGV in each of the three environments. If `globals` is None, they
+    /// get them as arguments instead.
+    pub fn new(
+        lua: &Lua,
+        globals: Option<Table>,
+        (quick, lending): (Table, Table),
+        functions: Table,
+        report: Function,
+    ) -> Result<Runner> {
+        let Some(globals) = globals else { return Runner::create(lua, None, functions, report) };
+        let keys = lua.create_table()?;
+        let argv = lua.create_table()?;
+        for environment in [globals, quick, lending] {
+            environment.raw_set("KEYS", &keys)?;
+            environment.raw_set("ARGV", &argv)?;
+        }
+        Runner::create(lua, Some([keys, argv]), functions, report)
+    }
+}
+
+/// Wraps `quickly`, Lua's `table.sort`. That function is interruptible, so the other two are not needed.
+pub fn sort(lua: &Lua, quickly: Function, _slowly: Function, _counted: Function) -> Result<Function> {
+    sorting(lua, quickly)
+}
+
+/// Wraps Lua's `table.insert`. The wrapper raises `refusal` for tables that are keys of `readonly`.
+pub fn inserting(lua: &Lua, function: Function, readonly: Table, refusal: Value) -> Result<Function> {
+    moving(lua, function, 3, Value::Table(readonly), refusal)
+}
 
 /// Converts two lists of strings to tables.
 pub fn lists(lua: &Lua, lists: [&[Vec<u8>]; 2]) -> Result<(Table, Table)> {
