@@ -233,7 +233,6 @@ fn every_kind_of_endless_script_can_be_killed() {
             "while true do loadstring('return 1')() end",
             "while true do load(function() return nil end) end",
             "load(function() return ' ' end)",
-            "load(gcinfo)",
             "while true do (' '):rep(100):gsub(' ',function() end) end",
             "return ('a'):rep(30):find(('a*'):rep(30)..'b')",
             "return ('a'):rep(1e4):find('.-.-.-.-.-.-.-.-b')",
@@ -243,6 +242,13 @@ fn every_kind_of_endless_script_can_be_killed() {
         ],
         "killed",
     );
+}
+
+#[test]
+fn a_load_whose_reader_executes_no_instruction_can_be_killed() {
+    // The reader returns digits until memory is exhausted.
+    let result = run_for(&mut engine(), "load(gcinfo) return 1", 50);
+    assert!(result.is_err_and(|error| error.contains("killed")));
 }
 
 #[test]
@@ -389,7 +395,7 @@ fn expensive_instructions_make_a_script_yield_more_often() {
         ("local s=(' '):rep(2^20) for i=1,5 do s=s..s end for i=1,20 do pcall(math.floor,s) end", 20),
         ("local s=('x'):rep(2^24) for i=1,10 do s:upper() s:lower() s:reverse() end", 30),
         ("local f=assert(loadstring(('x=1 '):rep(5e5)))", 30),
-        ("local s=('x'):rep(2^24) s=s..s s=s..s for i=1,100 do pcall(function() return s..'y' end) end", 30),
+        ("local s=('x'):rep(2^24) s=s..s s=s..s for i=1,200 do pcall(function() return s..'y' end) end", 30),
         ("local t={} for i=1,1e6 do t[i]=i end for i=1,20 do table.insert(t,1,i) end", 1000),
         ("local t={} for i=1,1e6 do t[i]=i end for i=1,20 do table.remove(t,1) end", 1000),
         // Library functions in which stock Lua executes no VM instruction.

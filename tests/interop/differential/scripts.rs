@@ -41,6 +41,13 @@ const ALLOWED: &[Allowance] = &[
     ),
     (
         |_, got, wanted| {
+            wanted.starts_with(r#"["false \"attempt to call a nil value\"" "#)
+                || got.replace(r#" "decode_array_with_array_mt""#, "") == wanted
+        },
+        "Redis 8.2 lacks `cjson.decode_array_with_array_mt`; 8.10 has it",
+    ),
+    (
+        |_, got, wanted| {
             let sorted = |reply: &str| {
                 let mut chars: Vec<char> = reply.chars().collect();
                 chars.sort();
