@@ -90,6 +90,9 @@ static const char *generic_reader (lua_State *L, void *ud, size_t *size) {
         new: "static int sort_comp (lua_State *L, int a, int b) {\n  count_step(L);\n",
         count: 1,
     },
+    // Lua disables the hook while the hook or a finalizer runs. An error raised there skips the handler of `xpcall`,
+    // which could not be interrupted.
+    Patch { file: "ldebug.c", old: "if (L->errfunc != 0) {", new: "if (L->errfunc != 0 && L->allowhook) {", count: 1 },
     // The functions of russet-lua's prelude have no source position in error messages, like C functions.
     Patch {
         file: "ldebug.c",

@@ -30,8 +30,6 @@ pub(super) fn natives(lua: &Lua, versions: Versions, user: &Rc<CurrentUser>, jso
     native.raw_set("value_of", lua.create_function(raise::value_of)?)?;
     native.raw_set("freeze", lua.create_function(|lua, table: Table| lua_sandbox::freeze(lua, &table))?)?;
     native.raw_set("wrap", lua.create_function(|lua, (target, convert)| lua_sandbox::wrap(lua, target, convert))?)?;
-    let is_killed = |lua: &Lua, (): ()| Ok(mode_of(lua).borrow().killed().is_some());
-    native.raw_set("is_killed", lua.create_function(is_killed)?)?;
     native.raw_set("pause", lua.create_function(|lua, (): ()| bounds::pause(lua))?)?;
     native.raw_set("where", lua.create_function(|lua, (): ()| Ok(raise::script_location(lua, 1).unzip()))?)?;
     let current = user.clone();

@@ -719,8 +719,9 @@ fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
         watcher.hook_calls.set(0);
         let killed = |lua: &Lua| mode_of(lua).borrow().killed;
         if killed(lua).is_none() {
-            let tick: Function = lua.named_registry_value("russet.tick")?;
-            tick.call::<()>(())?;
+            // A call through Lua would fail at the limit of nested calls, where a script can stay for ever.
+            machine::stand_still();
+            adapt_pace_to_memory(lua)?;
         }
         let Some(why) = killed(lua) else {
             // Restore the normal check rate if memory use is low again. For high memory use, the tick has already

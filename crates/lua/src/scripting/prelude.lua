@@ -2,7 +2,7 @@
 -- `native` holds what Rust provides, `kind` is "eval" or "function".
 local native, kind = ...
 
-local value_of, is_killed, pause, freeze, wrap = native.value_of, native.is_killed, native.pause, native.freeze, native.wrap
+local value_of, pause, freeze, wrap = native.value_of, native.pause, native.freeze, native.wrap
 
 local function copy(from, names)
   local to = {}
@@ -48,16 +48,12 @@ globals.pcall = wrap(pcall, function(_, e)
   return false, e
 end)
 
--- What ends a script is raised where instructions are not counted, and its handler would run there without end.
 globals.xpcall = wrap(function(...)
   if select("#", ...) < 2 then
     return xpcall, ...
   end
   local f, handler = ...
   return xpcall, f, function(e)
-    if is_killed() then
-      return e
-    end
     return handler(plain(e))
   end
 end, failed)

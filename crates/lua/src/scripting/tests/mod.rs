@@ -5,6 +5,19 @@ use crate::base::texts::Texts;
 use crate::resp::Proto;
 
 const WALK: &str = include_str!("walk.lua");
+/// Functions for scripts that approach Lua's limit of 200 nested C calls.
+const NESTING: &str = "
+    local function descend(depth, body)
+      if depth == 0 then body() else pcall(descend, depth - 1, body) end
+    end
+    local function spin()
+      redis.pcall('kill')
+      while true do end
+    end
+    local long = ('x'):rep(1e5)
+    local function make_garbage()
+      for i = 1, 100 do local _ = long .. i end
+    end";
 
 #[test]
 fn no_write_changes_a_value_that_scripts_or_functions_share() {
@@ -68,6 +81,23 @@ fn the_arguments_of_a_script_are_garbage_once_it_has_ended() {
     eval(&mut engine, "return #ARGV[1]", &[&large]);
     let kilobytes = eval(&mut engine, "local _ = _G collectgarbage() return tostring(gcinfo())", &[]);
     assert!(kilobytes.parse::<usize>().expect("a number") < 512, "{kilobytes} KiB");
+}
+
+#[test]
+fn a_script_at_the_limit_of_nested_calls_can_be_killed() {
+    let mut engine = engine(Kind::Eval);
+    for body in [
+        "while true do pcall(spin) end",
+        // The handler runs if the hook or a finalizer exceeds the limit.
+        "xpcall(function() for i = 1, 3e4 do end end, spin)",
+        "xpcall(make_garbage, spin)",
+    ] {
+        for depth in 190..=200 {
+            let script = format!("{NESTING} descend({depth}, function() {body} end) spin()");
+            let error = eval(&mut engine, &script, &[]);
+            assert!(error.starts_with("ERR killed"), "{body} at depth {depth}: {error}");
+        }
+    }
 }
 
 fn engine(kind: Kind) -> Engine {
