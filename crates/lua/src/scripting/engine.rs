@@ -823,7 +823,7 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
     }
 }
 
-/// Makes garbage collection cycles checkpoints again, if a script has ended that by running out of memory.
+/// Makes garbage collection cycles checkpoints again, if a script has ended that by running out of memory or stack.
 fn resume_watching(engine: &Parts) {
     if engine.resume_watching.call::<()>(()).is_err() {
         crate::base::log::warning("Cannot watch the Lua garbage collector after a script");

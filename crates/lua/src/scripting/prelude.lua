@@ -299,19 +299,27 @@ function engine.index(t, k)
   end)
 end
 
--- Has `tick` called in each round of collecting garbage: many bytes may pass in few instructions. The next thing to be collected
--- is made by the one that goes, or, if there was no memory for it, when the script has ended.
+-- Each garbage collection cycle is a checkpoint, because a few instructions can process many bytes. The cycle finalizes
+-- a sentinel, whose finalizer creates the next one. If that fails for lack of memory or stack, the engine creates it
+-- between scripts.
 local watched
+local current = setmetatable({}, { __mode = "v" })
+
 local function watch()
-  newproxy(watched)
+  current.sentinel = newproxy(watched)
 end
-local is_watching = true
+
+function engine.resume_watching()
+  if not current.sentinel then
+    pcall(watch)
+  end
+end
 
 function engine.watch_garbage(tick)
   watched = newproxy(true)
   getmetatable(watched).__gc = function(proxy)
     if proxy ~= watched then
-      is_watching = pcall(watch)
+      engine.resume_watching()
       pcall(tick)
     end
   end
@@ -321,12 +329,6 @@ end
 -- Closing the state runs the finalizer when `tick` is no longer valid, and the resulting error would never be freed.
 function engine.unwatch_garbage()
   getmetatable(watched).__gc = nil
-end
-
-function engine.resume_watching()
-  if not is_watching then
-    is_watching = pcall(watch)
-  end
 end
 
 return engine

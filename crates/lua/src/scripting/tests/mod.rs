@@ -100,6 +100,19 @@ fn a_script_at_the_limit_of_nested_calls_can_be_killed() {
     }
 }
 
+#[test]
+fn garbage_collection_is_a_checkpoint_again_after_a_finalizer_has_failed() {
+    let mut engine = engine(Kind::Eval);
+    eval(&mut engine, &format!("{NESTING} for depth = 200, 190, -1 do descend(depth, make_garbage) end"), &[]);
+    // The engine checks the finalizer after every fifty requests.
+    for _ in 0..50 {
+        eval(&mut engine, "return 1", &[]);
+    }
+    // This script has too few instructions for the hook to suspend it.
+    let error = eval(&mut engine, &format!("{NESTING} redis.pcall('kill') make_garbage()"), &[]);
+    assert!(error.starts_with("ERR killed"), "{error}");
+}
+
 fn engine(kind: Kind) -> Engine {
     let versions = Versions { redis: "8.0.0", server: "0.1.0", server_name: "russet" };
     Engine::new(kind, 64 << 20, versions, Random::default()).expect("a Lua state")
