@@ -40,8 +40,9 @@ const ALLOWED: &[Allowance] = &[
         "Redis 8.2 does not count the arguments; 8.10 does",
     ),
     (
-        |_, got, wanted| {
-            wanted.starts_with(r#"["false \"attempt to call a nil value\"" "#)
+        |argv, got, wanted| {
+            let names_option = argv.iter().any(|arg| memchr::memmem::find(arg, b"decode_array_with").is_some());
+            names_option && wanted.starts_with(r#"["false \"attempt to call a nil value\"" "#)
                 || got.replace(r#" "decode_array_with_array_mt""#, "") == wanted
         },
         "Redis 8.2 lacks `cjson.decode_array_with_array_mt`; 8.10 has it",
