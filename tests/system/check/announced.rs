@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::group::{Group, PLAIN};
 use super::{await_finding, await_ok, remedy, start_server};
-use crate::cluster_tool::harness::{Lab, RUSSET};
+use crate::cluster_tool::harness::{Lab, RUSSET, wait_until};
 use crate::wait::{TIMEOUT, wait_for};
 
 /// Waits until the remedy for the unreachable node names `directive`, and advises nothing that disturbs the node.
@@ -31,6 +31,11 @@ fn a_wrong_client_port_is_found_through_any_node_of_a_cluster() {
 
     lab.call::<()>(0, "CONFIG SET cluster-announce-port 0");
     await_ok(&lab, "localhost:@0 --ignore no-replica", 3);
+    // A node that is killed can no longer correct the port that the others know.
+    let address = format!(":{}@", lab.port(0));
+    for node in [1, 2] {
+        wait_until(|| lab.call::<String>(node, "CLUSTER NODES").contains(&address));
+    }
     lab.stop(0, Signal::KILL);
     let report = await_finding(&lab, "@1", "critical unreachable", ":@0");
     assert!(remedy(&report, "unreachable").starts_with("Restart the master"), "{report}");
