@@ -60,8 +60,8 @@ pub(super) fn run(arguments: &[OsString]) -> ExitCode {
     ExitCode::from(Check::new(&RealDisk, options, mode, &mut Terminal).run(Path::new(path)))
 }
 
-/// What an editor has done to a manifest that no server would load. The checker would mistake a manifest with a
-/// byte-order mark for a damaged AOF, and offer to empty it.
+/// Names the change by an editor that keeps every server from loading this manifest. The checker would otherwise
+/// mistake a manifest with a byte-order mark for a damaged AOF, and offer to empty it.
 fn manifest_fault(path: &Path) -> Option<&'static str> {
     if path.extension()? != "manifest" {
         return None;

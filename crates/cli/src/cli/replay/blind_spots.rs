@@ -1,4 +1,5 @@
-//! What a recording cannot show, so that no verdict covers it. Everything here is pure.
+//! The *blind spots* of a recording: behaviour that it cannot show, and that no verdict covers.
+//! Everything here is pure.
 
 use serde::Serialize;
 

@@ -10,7 +10,7 @@ use crate::base::slot::Slot;
 use crate::server::proxy::Route;
 use crate::spec::Flags;
 
-/// Of the commands that any master can execute, only these need no other shard, for which a script could not wait.
+/// The commands that any master can execute without another shard. A script cannot wait for another shard.
 const CATALOG_READS: [&str; 7] =
     ["ft._list", "ft.aliaslist", "ft.cursor", "ft.dictdump", "ft.explain", "ft.explaincli", "ft.syndump"];
 
@@ -30,7 +30,7 @@ pub(super) enum Slots {
     Several,
 }
 
-/// What the port must know about the commands of a transaction.
+/// The properties of a transaction's commands that decide the proxy port's verdict.
 #[derive(Default)]
 pub(super) struct Footprint {
     slots: Slots,

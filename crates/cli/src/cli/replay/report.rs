@@ -279,7 +279,7 @@ impl Report {
         Outcome { text, json, exit_code }
     }
 
-    /// What the verdict rests on.
+    /// Describes the share of the requests that was compared, and their errors and misses.
     fn basis(&self) -> String {
         let Coverage { total, compared, errors, misses } = self.requests;
         // Rounding down keeps 100% for a complete comparison.

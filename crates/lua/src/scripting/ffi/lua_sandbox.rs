@@ -1,5 +1,5 @@
-//! What the isolation of scripts needs from Lua's C API: read-only tables, reusable tables, the collector's settings,
-//! and wrappers that a script cannot tell from Lua's own functions.
+//! The parts of Lua's C API that isolate scripts: read-only tables, reusable tables, the collector's settings, and
+//! wrappers that a script cannot tell from Lua's own functions.
 
 use std::ffi::c_int;
 
