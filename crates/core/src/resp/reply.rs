@@ -129,16 +129,22 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if bytes.len() >= LONG_BULK_MIN {
-            return self.long_bulk(bytes);
+        let tail = self.out.tail();
+        if tail.capacity() - tail.len() >= bytes.len() + FRAMING_BYTES_MAX {
+            write_bulk(tail, bytes);
+        } else {
+            self.bulk_beyond_capacity(bytes);
         }
-        write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
     }
 
     #[cold]
-    fn long_bulk(&mut self, bytes: &[u8]) {
-        self.header(b'$', bytes.len() as i64);
-        self.out.extend_long_line(bytes);
+    fn bulk_beyond_capacity(&mut self, bytes: &[u8]) {
+        if bytes.len() < LONG_BULK_MIN {
+            write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
+        } else {
+            self.header(b'$', bytes.len() as i64);
+            self.out.extend_long_line(bytes);
+        }
     }
 
     /// Splits `bytes` into consecutive parts with the lengths in `lens`, and writes each part as a bulk string.
