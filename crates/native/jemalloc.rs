@@ -12,6 +12,13 @@ use crate::variable;
 /// The base-2 logarithm of the spacing of size classes. With 8 bytes, an entry of 56 bytes occupies 56, not 64. This is
 /// safe because `storage/alloc.rs` explicitly requests every alignment above 8.
 const LG_QUANTUM: &str = "3";
+/// The base-2 logarithm of the number of size classes per doubling; jemalloc's own value is 2. With 4, the metadata of
+/// each slab would double, and partly used slabs would cost a small server more than the finer classes save.
+/// `storage/size_class.rs` assumes the same classes. After a change, run `scripts/check-allocator`.
+const LG_CLASSES_PER_DOUBLING: u32 = 3;
+/// By default, a size class that is a power of two gets slabs of one or two pages. With pages of 4 KiB, the metadata of
+/// such a slab cost up to 3 %, so these classes get four pages.
+const SLAB_SIZES: &str = "64-64:4|128-128:4|256-256:4|512-512:4|1024-1024:4|2048-2048:4|4096-4096:4|8192-8192:4";
 /// The base-2 logarithms of the page size and the huge page size on aarch64 Linux, whose kernels have pages of 4, 16 or
 /// 64 KiB. jemalloc refuses to start if the kernel's pages are larger than its own. `storage/alloc.rs` assumes the same
 /// page size.
@@ -30,7 +37,9 @@ pub(crate) fn build(lua_sources: &Path, out: &Path) -> PathBuf {
     // Start with an empty directory: files left by an interrupted build would be mistaken for complete ones.
     let _ = std::fs::remove_dir_all(&build);
     std::fs::create_dir_all(&build).expect("a directory for the build");
-    configure(&locate(lua_sources), &build);
+    let sources = locate(lua_sources);
+    configure(&sources, &build);
+    override_size_classes(&sources, &build);
     make(&build);
     build.join("lib")
 }
@@ -62,6 +71,9 @@ fn configure(sources: &Path, build: &Path) {
         command.arg(format!("--with-lg-page={LG_PAGE_AARCH64}"));
         command.arg(format!("--with-lg-hugepage={LG_HUGEPAGE_AARCH64}"));
     }
+    if variable("CARGO_CFG_TARGET_ARCH") != "aarch64" {
+        command.arg(format!("--with-malloc-conf=slab_sizes:{SLAB_SIZES}"));
+    }
     for (option, name) in [("--host", "TARGET"), ("--build", "HOST")] {
         command.arg(format!("{option}={}", variable(name).to_string_lossy()));
     }
@@ -79,6 +91,17 @@ fn configure(sources: &Path, build: &Path) {
     let flags: Vec<_> = compiler.args().iter().filter(|flag| *flag != "-w").cloned().collect();
     command.env("CFLAGS", flags.join(" ".as_ref())).env("AR", tools.get_archiver().get_program());
     run(&mut command);
+}
+
+/// `configure` has no option for the number of size classes. The compiler searches the build directory before the
+/// sources, so a changed copy of the header there takes effect.
+fn override_size_classes(sources: &Path, build: &Path) {
+    const HEADER: &str = "include/jemalloc/internal/sc.h";
+    const DEFINITION: &str = "#define SC_LG_NGROUP 2\n";
+    let original = std::fs::read_to_string(sources.join("jemalloc").join(HEADER)).expect("jemalloc's size classes");
+    assert_eq!(original.matches(DEFINITION).count(), 1, "{HEADER} defines SC_LG_NGROUP once");
+    let changed = original.replace(DEFINITION, &format!("#define SC_LG_NGROUP {LG_CLASSES_PER_DOUBLING}\n"));
+    std::fs::write(build.join(HEADER), changed).expect("a header");
 }
 
 fn make(build: &Path) {

@@ -20,9 +20,9 @@ enum { MALLOCX_LG_ALIGN_MASK = 0x3f, MALLOCX_ZERO = 0x40, MALLOC_ALIGN = 16, PAG
 
 static __thread __attribute__((tls_model("initial-exec"))) uint64_t allocated, deallocated;
 
-// Equal to `good_size` in alloc.rs. Only the counters use it: a block has exactly the requested size.
+// Equal to `good_size` in size_class.rs. Only the counters use it: a block has exactly the requested size.
 static size_t size_class(size_t size) {
-    size_t step = size <= 64 ? 8 : size > 8 * PAGE_BYTES ? PAGE_BYTES : (size_t)1 << (61 - __builtin_clzl(size - 1));
+    size_t step = size <= 128 ? 8 : size > 8 * PAGE_BYTES ? PAGE_BYTES : (size_t)1 << (60 - __builtin_clzl(size - 1));
     return (size + step - 1) & ~(step - 1);
 }
 

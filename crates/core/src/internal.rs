@@ -30,6 +30,7 @@ pub use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed, wid
 pub use crate::storage::loan::LentString;
 pub use crate::storage::pass::{PassDepth, PassGain};
 pub use crate::storage::prefetch::prefetch;
+pub use crate::storage::size_class::CLASSES_PER_DOUBLING;
 pub use crate::storage::stream::lookup::EntryLookup;
 pub use crate::storage::stream::trimmed::Trimmed;
 pub use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};

@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crate::base::host::Slack;
 
+pub use super::size_class::good_size;
+
 /// The jemalloc functions in use, with the symbol prefix that `russet-native` configures.
 #[allow(non_snake_case)]
 pub(super) mod ffi {
@@ -94,8 +96,6 @@ pub(super) const PAGE_BYTES: usize = match (cfg!(target_arch = "aarch64"), cfg!(
     (true, false) if cfg!(target_os = "linux") => 64 * 1024,
     _ => 4 * 1024,
 };
-/// Above this size, allocations take whole pages.
-const PAGED_FROM: usize = 8 * PAGE_BYTES;
 
 /// The size to ask jemalloc for, and the flag for the alignment if it needs one.
 #[inline]
@@ -175,23 +175,6 @@ fn retry_in_data_arena(size: usize, retry: impl FnOnce(libc::c_int) -> *mut libc
 /// The size of the last allocation that failed, if any has.
 pub fn last_failure_bytes() -> Option<usize> {
     Some(LAST_FAILURE_BYTES.load(Ordering::Relaxed)).filter(|&bytes| bytes > 0)
-}
-
-/// The usable size of an allocation of `size` bytes: the next size class (8 bytes apart up to 64, then four classes
-/// per doubling, whole pages above eight pages). Asking for exactly this many bytes wastes none.
-#[inline]
-pub const fn good_size(size: usize) -> usize {
-    if size <= 8 {
-        return 8;
-    }
-    if size <= 64 {
-        return (size + 7) & !7;
-    }
-    if size > PAGED_FROM {
-        return (size + (PAGE_BYTES - 1)) & !(PAGE_BYTES - 1);
-    }
-    let step = 1usize << ((size - 1).ilog2() - 2);
-    (size + step - 1) & !(step - 1)
 }
 
 thread_local! {
@@ -415,12 +398,18 @@ pub struct Run {
 }
 
 impl Run {
-    /// The addresses of this run, given the address of an allocation in it. The run must have several regions.
+    /// The pages that certainly belong to this run, given the address of an allocation in it. That is the whole run,
+    /// unless its size class is a power of two. The run must have several regions.
     pub(super) fn addresses_around(self, address: usize) -> Range<usize> {
-        // A run's size is the least common multiple of the sizes of a page and of a region. Only one of the page
-        // boundaries before the allocation is therefore a whole number of regions away.
         let region_bytes = self.bytes / self.places;
         let offset_in_page = address % PAGE_BYTES;
+        if region_bytes.is_power_of_two() {
+            // Any page of the run could be its first.
+            let start = address - offset_in_page;
+            return start..start + region_bytes.max(PAGE_BYTES);
+        }
+        // A run's size is the least common multiple of the sizes of a page and of a region. Only one of the page
+        // boundaries before the allocation is therefore a whole number of regions away.
         let mut offsets = (offset_in_page..self.bytes).step_by(PAGE_BYTES);
         let offset = offsets.find(|offset| offset.is_multiple_of(region_bytes)).unwrap_or(offset_in_page);
         let start = address - offset;
@@ -614,7 +603,7 @@ mod tests {
 
     #[test]
     fn a_large_allocation_has_no_padding() {
-        let block = vec![1u8; PAGED_FROM];
+        let block = vec![1u8; 8 * PAGE_BYTES];
         // SAFETY: `block` is allocated.
         let [run] = unsafe { runs_of(&[block.as_ptr().addr()]) };
         assert_eq!(run.bytes, block.len());
@@ -635,6 +624,16 @@ mod tests {
             runs.sort_by_key(|run| run.start);
             runs.dedup();
             assert!(runs.windows(2).all(|pair| pair[0].end <= pair[1].start), "runs of {size} bytes overlap");
+        }
+    }
+
+    #[test]
+    fn a_slab_of_a_common_size_class_has_at_least_12_kib() {
+        for size in (64..=16 * 1024).filter(|&size| good_size(size) == size) {
+            let block: Vec<u8> = Vec::with_capacity(size);
+            // SAFETY: `block` is allocated.
+            let [run] = unsafe { runs_of(&[block.as_ptr().addr()]) };
+            assert!(run.bytes >= 12 * 1024, "the class of {size} bytes has slabs of {}", run.bytes);
         }
     }
 

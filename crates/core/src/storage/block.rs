@@ -195,18 +195,14 @@ impl<C: Contents> Drop for Block<C> {
 }
 
 /// The content capacity of the smallest allocation that holds `content` bytes and wastes nothing: allocation
-/// sizes are jemalloc's classes, 8 bytes apart up to 64 and then four to each doubling.
+/// sizes are jemalloc's classes, 8 bytes apart up to 128 and then eight to each doubling.
 pub fn capacity_for(content: usize) -> usize {
     size_class(content + HEADER_BYTES) - HEADER_BYTES
 }
 
 /// The smallest allocator size class that holds `bytes`.
 pub fn size_class(bytes: usize) -> usize {
-    if bytes <= 64 {
-        return bytes.next_multiple_of(8).max(8);
-    }
-    let step = bytes.next_power_of_two() / 8;
-    bytes.next_multiple_of(step)
+    super::size_class::geometric_size(bytes)
 }
 
 #[cfg(test)]
@@ -243,6 +239,6 @@ mod tests {
             assert_eq!(size_class(class), class);
             assert_eq!(size_class(class - 7), class);
         }
-        assert_eq!((size_class(0), size_class(65), size_class(129)), (8, 80, 160));
+        assert_eq!((size_class(0), size_class(65), size_class(129)), (8, 72, 144));
     }
 }

@@ -12,8 +12,8 @@
 //! ```
 //! An allocation's size is always the size of its content rounded up to a size class, so it need not be stored.
 //!
-//! Size classes are up to 25 % apart, so the key can push a string of 1,000 bytes from 1,024 to 1,280. The bytes of such
-//! an *external* string have their own allocation, and a pointer follows its length field. Readers see no difference:
+//! Size classes are up to an eighth apart, so the key can push a string of 1,000 bytes from 1,024 to 1,152. The bytes of
+//! such an *external* string have their own allocation, and a pointer follows its length field. Readers see no difference:
 //! the encoding is still `Inline`, and the value is still `Value::Bytes`.
 
 mod edit;
@@ -117,7 +117,7 @@ impl NewValue<'_> {
 
 /// Does a separate allocation for this string save enough memory to justify another cache miss?
 fn is_smaller_as_external(value_at: usize, len: usize) -> bool {
-    const SAVED_BYTES_MIN: usize = 32;
+    const SAVED_BYTES_MIN: usize = 16;
     good_size(value_at + EXTERNAL_TAIL) + good_size(len) + SAVED_BYTES_MIN <= good_size(value_at + inline_tail(len))
 }
 

@@ -43,6 +43,7 @@ mod released;
 pub mod segment_view;
 pub mod shared;
 pub(crate) mod simd;
+pub(crate) mod size_class;
 mod size_sample;
 pub mod stream;
 pub mod table;

@@ -345,9 +345,9 @@ impl ByteRegion for NodeBytes {
     }
 }
 
-/// Rounds `len` up to a multiple of an eighth of the next power of two. These are the allocator's size classes, so no
+/// Rounds `len` up to a multiple of a sixteenth of the next power of two. These are the allocator's size classes, so no
 /// allocated byte is wasted, and growth is amortised.
 #[inline]
 fn capacity_for(len: usize) -> usize {
-    len.next_multiple_of((len.next_power_of_two() / 8).max(16))
+    len.next_multiple_of((len.next_power_of_two() / 16).max(16))
 }
