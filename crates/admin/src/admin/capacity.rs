@@ -1,5 +1,5 @@
 //! How much data a server holds before it evicts keys or refuses writes, according to its INFO. Amounts are comparable
-//! with `Fields::data_memory`. Deliberately absent: how much memory given data need. Called by `spread`, `restore` and
+//! with `Fields::data_memory`. Deliberately absent: how much memory given keys need. Called by `spread`, `restore` and
 //! `migrate`.
 
 use super::client::Fields;
@@ -13,6 +13,8 @@ const RESIDENT_BYTES: u64 = 6 << 20;
 const RESIDENT_DIVISOR: u64 = 32;
 /// How far `RESIDENT_BYTES` overstates the resident memory of an idle server.
 const TOLERANCE_BYTES: u64 = 2 << 20;
+/// Keys of varied sizes take `1 / COARSE_EXCESS_DIVISOR` more memory with coarse size classes.
+const COARSE_EXCESS_DIVISOR: u64 = 20;
 
 /// The two limits of a server's data. `u64::MAX` is no limit.
 #[derive(Clone, Copy, Debug)]
@@ -47,5 +49,36 @@ impl Capacity {
     /// The stricter of the two limits.
     pub fn bytes(self) -> u64 {
         self.maxmemory.min(self.process_bytes)
+    }
+}
+
+/// Is the server a Russet before 0.9? Those releases have four size classes per doubling instead of eight.
+pub fn has_coarse_size_classes(info: &Fields) -> bool {
+    info.0.contains_key("russet_version") && !info.0.contains_key("allocator_size_classes")
+}
+
+/// An estimate of the additional memory that `bytes` of the source's data take on the target because of its size classes.
+pub fn size_class_excess(bytes: u64, source: &Fields, target: &Fields) -> u64 {
+    let is_source_finer = source.0.contains_key("allocator_size_classes");
+    if is_source_finer && has_coarse_size_classes(target) { bytes / COARSE_EXCESS_DIVISOR } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(names: &[&str]) -> Fields {
+        Fields(names.iter().map(|name| (name.to_string(), "8".to_owned())).collect())
+    }
+
+    #[test]
+    fn data_grow_only_on_their_way_to_a_release_with_coarse_size_classes() {
+        let fine = info(&["russet_version", "allocator_size_classes"]);
+        let coarse = info(&["russet_version"]);
+        let redis = info(&["redis_version"]);
+        assert_eq!(size_class_excess(1000, &fine, &coarse), 50);
+        for (source, target) in [(&fine, &fine), (&coarse, &coarse), (&coarse, &fine), (&redis, &coarse)] {
+            assert_eq!(size_class_excess(1000, source, target), 0);
+        }
     }
 }

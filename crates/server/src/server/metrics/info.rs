@@ -475,6 +475,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "lazyfree_pending_objects": server.keyspace.garbage.pending();
         "lazyfreed_objects": server.keyspace.garbage.freed();
         "process_memory_limit": server.memory.process_limit;
+        "allocator_size_classes": russet_core::internal::CLASSES_PER_DOUBLING;
     }
     let compression = &server.keyspace.compression;
     let totals = &server.keyspace.compression.totals;

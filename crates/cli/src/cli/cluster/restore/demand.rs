@@ -10,6 +10,7 @@ use russet_core::internal::read_series;
 use russet_search::internal::Extension;
 use russet_search::prelude::*;
 
+use super::coarse_classes::{self, Excess};
 use super::target::{Layout, Policy};
 use crate::base::crc::crc64;
 use crate::base::slot::{SLOTS, Slot};
@@ -52,8 +53,8 @@ pub(super) struct Demand {
     pub(super) all_bytes: u64,
     /// With only the keys that the master cannot evict.
     pub(super) unevictable_bytes: u64,
-    /// The part of `unevictable_bytes` that is extrapolated from samples of indexes. It can be several times too high,
-    /// because later documents add fewer new words and tags.
+    /// The part of `unevictable_bytes` that is extrapolated from samples of indexes, or to coarse size classes. It can be
+    /// several times too high, because later documents add fewer new words and tags.
     pub(super) extrapolated_bytes: u64,
     /// The part of `all_bytes` that belongs to single keys, without shared tables and indexes.
     pub(super) key_bytes: u64,
@@ -78,6 +79,8 @@ pub(super) struct Meter {
 struct Usage {
     is_cluster: bool,
     key_bytes: u64,
+    /// The part of `key_bytes` that is only an upper bound.
+    uncertain_bytes: u64,
     table_bytes: u64,
     /// The highest sum of a request and the data before it. A master admits a request only if that sum fits.
     peak_bytes: u64,
@@ -145,13 +148,24 @@ impl Meter {
         if let Some(usage) = &mut unevictable {
             usage.add_to_tables(db, slot, entry.read());
         }
+        let excess = match self.policy.has_coarse_size_classes {
+            true => coarse_classes::excess_of(entry.read()),
+            false => Excess::Exactly(0),
+        };
         let ((), balance) = alloc::measure(|| drop(entry));
+        let allocated_bytes = balance.unsigned_abs();
+        let (certain_bytes, uncertain_bytes) = match excess {
+            Excess::Exactly(bytes) => (allocated_bytes + bytes, 0),
+            Excess::Unknown => (allocated_bytes, coarse_classes::excess_max(allocated_bytes)),
+        };
         let keeps_history = matches!(self.policy.name.as_str(), "allkeys-adaptive" | "allkeys-s3fifo");
         let history_bytes = if keeps_history { HISTORY_BYTES_PER_KEY } else { 0 };
-        let bytes = balance.unsigned_abs() + TABLE_BYTES_PER_KEY + history_bytes;
+        let bytes = certain_bytes + uncertain_bytes + TABLE_BYTES_PER_KEY + history_bytes;
         self.all.key_bytes += bytes;
+        self.all.uncertain_bytes += uncertain_bytes;
         if let Some(usage) = unevictable {
             usage.key_bytes += bytes;
+            usage.uncertain_bytes += uncertain_bytes;
         }
     }
 
@@ -160,10 +174,11 @@ impl Meter {
         let unevictable = self.unevictable.as_ref().unwrap_or(&self.all);
         // Evicting a database's keys does not free its array of slots.
         let evictable_databases = (self.all.slots_by_db.len() - unevictable.slots_by_db.len()) as u64;
+        let index_bytes: u64 = unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum();
         Demand {
             all_bytes: needed(&self.all),
             unevictable_bytes: needed(unevictable) + evictable_databases * BYTES_PER_DATABASE,
-            extrapolated_bytes: unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum(),
+            extrapolated_bytes: index_bytes + unevictable.uncertain_bytes,
             key_bytes: self.all.key_bytes,
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct Forecast<'a> {
     all_bytes: u64,
     /// To complete the restore on an empty master that evicts whatever it can.
     unevictable_bytes: u64,
-    /// `unevictable_bytes` without the extrapolated part of the indexes.
+    /// `unevictable_bytes` without its extrapolated part.
     measured_bytes: u64,
     existing: ExistingKeys,
     keeps_keys: bool,
@@ -82,7 +82,7 @@ impl<'a> Forecast<'a> {
             remedy += &format!("; all keys need {}", HumanBytes(self.all_bytes));
         }
         if may_fit {
-            remedy += "; the search indexes may be smaller than predicted, so a target without keys is not refused";
+            remedy += "; the search indexes or collections may be smaller than predicted, so a target without keys is not refused";
         }
         bail!(
             "{} would need about {} for data that it cannot evict under {}, but {}; {remedy}",
