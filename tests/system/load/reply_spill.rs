@@ -187,3 +187,13 @@ fn a_reply_stops_growing_at_the_hard_limit_or_where_nothing_can_hold_it() {
         assert!(peak_anonymous_kb(&server) < LARGER_LIMIT_KB, "{} KB", peak_anonymous_kb(&server));
     }
 }
+
+#[test]
+fn the_pages_of_spilled_buffers_count_when_the_files_are_full() {
+    const VALUE_BYTES: usize = 45_000;
+    let server = super::ours(&[&OPTIONS[..], &["--process-memory-limit", &format!("{LIMIT_KB}kb")]].concat());
+    exchange(&server, &request(&[b"HSET", b"hash", b"f", &[b'v'; VALUE_BYTES]]), b":1\r\n");
+    let fields = vec![&b"f"[..]; 3 * LIMIT_KB * 1024 / VALUE_BYTES];
+    assert_eq!(read_until_closed(&server, &request(&[vec![&b"HMGET"[..], b"hash"], fields].concat())), b"");
+    assert!(peak_anonymous_kb(&server) < LIMIT_KB, "{} KB", peak_anonymous_kb(&server));
+}

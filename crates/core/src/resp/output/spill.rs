@@ -54,6 +54,8 @@ struct Files {
     fatal_bytes: AtomicUsize,
     /// The distance from the threshold of spilling to `fatal_bytes`.
     fatal_excess: AtomicUsize,
+    /// The memory that `spill_excess` has freed since its last purge.
+    unpurged_bytes: AtomicUsize,
     state: Mutex<State>,
 }
 
@@ -146,9 +148,11 @@ impl Spill {
 pub fn spill_excess(out: &mut Output) -> bool {
     let Some(spill) = out.spill.as_ref().filter(|_| out.owned >= SPILLED_OUTPUT_MIN) else { return true };
     let excess = spill.files.excess(alloc::used_memory());
-    let unspilled = excess.saturating_sub(spill_output(out, excess));
-    let is_fatal = |spill: &Arc<Spill>| spill.files.is_fatal(unspilled);
-    out.owned < FATAL_OUTPUT_MIN || !out.spill.as_ref().is_some_and(is_fatal)
+    let freed = spill_output(out, excess);
+    let unspilled = excess.saturating_sub(freed);
+    let Some(spill) = &out.spill else { return true };
+    spill.files.purge_freed(freed, unspilled);
+    out.owned < FATAL_OUTPUT_MIN || !spill.files.is_fatal(unspilled)
 }
 
 /// Spills the oldest buffers of an output until `wanted_bytes` of memory are freed. Returns the freed bytes.
@@ -259,6 +263,17 @@ impl Files {
         let used_min = self.used_min.load(Relaxed).min(used);
         self.used_min.store(used_min, Relaxed);
         (used - used_min).saturating_sub(self.headroom.load(Relaxed))
+    }
+
+    /// Purges before the freed buffers and the `excess` that remains could take the process to its limit. The allocator
+    /// does not always reuse the pages of a spilled buffer for the next one.
+    fn purge_freed(&self, freed: usize, excess: usize) {
+        let mut unpurged = self.unpurged_bytes.load(Relaxed) + freed;
+        if unpurged > 0 && unpurged + excess > self.fatal_excess.load(Relaxed) {
+            alloc::purge();
+            unpurged = 0;
+        }
+        self.unpurged_bytes.store(unpurged, Relaxed);
     }
 
     /// Whether the process is about to reach its limit, if `excess` bytes could not be spilled.
