@@ -10,6 +10,8 @@ mod overload;
 mod reply_spill;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod squeezes;
+#[cfg(all(target_os = "linux", not(russet_portable)))]
+mod waste;
 mod zero_copy;
 
 use std::io::{ErrorKind, Read, Write};

@@ -24,7 +24,7 @@ fn start(options: &[&str]) -> Server {
 }
 
 /// Writes about `total_mb` to new keys, in values of around `median` bytes. No write may fail.
-fn write(conn: &mut Conn, rng: &mut Rng, command: &[&str], median: usize, total_mb: usize) {
+pub(super) fn write(conn: &mut Conn, rng: &mut Rng, command: &[&str], median: usize, total_mb: usize) {
     let count = (MB / median).max(1);
     for _ in 0..total_mb {
         let mut batch = Vec::new();

@@ -21,7 +21,7 @@ const HEADROOM_DIVISOR: usize = 8;
 const HEADROOM_MIN: usize = 96 << 20;
 /// Returning an unused page to the kernel splits the huge page around it, so up to `1 / UNUSED_DIVISOR` of the heap is
 /// kept for reuse.
-const UNUSED_DIVISOR: usize = 32;
+const UNUSED_DIVISOR: usize = 64;
 const CHECK_US: u64 = 100_000;
 /// A turn that takes this long while the heap grows and the kernel compacts memory has probably waited for a huge page.
 const STALL_US: u64 = 5000;

@@ -1,19 +1,13 @@
 //! Schedules active defragmentation (`activedefrag`). The keyspace moves the entries.
 
+use super::defrag_thresholds::{Limits, Thresholds, wasted_bytes};
 use crate::base::time::MonoTime;
-use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT};
 use crate::prelude::*;
 use crate::server::Server;
 use crate::server::paid_defrag::Pages;
 use crate::storage::alloc;
 use crate::time_share;
 
-/// The interval between two checks of the fragmentation.
-const DEFRAG_CHECK_US: u64 = 1_000_000;
-/// The lower bound of `defrag_ignored_bytes`. The allocator's partly used slabs waste about this much in any process.
-const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
-/// By default, at most `1 / IGNORED_DIVISOR` of a memory limit is ignored.
-const IGNORED_DIVISOR: u64 = 10;
 /// A pass is fruitless if it has moved at most `1 / FRUITLESS_DIVISOR` of the allocations that it visited.
 const FRUITLESS_DIVISOR: u64 = 100;
 /// Defragmentation steps between two readings of the clock.
@@ -36,12 +30,11 @@ pub fn defragment(server: &mut Server) {
     if is_idle && !is_check_due {
         return;
     }
-    let ignored_bytes = defrag_ignored_bytes(server);
-    let defrag = &mut server.keyspace.defrag;
     if is_idle {
-        defrag.look_at_us = now + DEFRAG_CHECK_US;
+        schedule_check(server);
         // A heap this small cannot exceed the threshold, so skip the allocator's statistics, which take microseconds.
-        if (server.stats.peak_memory as u64) < ignored_bytes {
+        let peak_bytes = server.stats.peak_memory;
+        if (peak_bytes as u64) < thresholds(server, peak_bytes).ignored_bytes {
             return;
         }
         let stats = alloc::allocator_stats();
@@ -50,8 +43,9 @@ pub fn defragment(server: &mut Server) {
         if progress.is_resting(MonoTime(now)) {
             return;
         }
+        let percent = defrag_percent(server, &stats);
         let defrag = &mut server.keyspace.defrag;
-        defrag.running_percent = defrag_percent(&server.config, &stats, ignored_bytes);
+        defrag.running_percent = percent;
         // `end_defrag_pass` subtracts these counts of moved and skipped allocations to judge the pass.
         defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
         defrag.since_us = now;
@@ -60,17 +54,17 @@ pub fn defragment(server: &mut Server) {
     if !is_slice_due {
         return;
     }
-    let defrag = &mut server.keyspace.defrag;
-    if now >= defrag.look_at_us {
+    if now >= server.keyspace.defrag.look_at_us {
         // Measure the fragmentation again and raise the time share if needed: it may have grown considerably since this
         // pass began.
-        defrag.look_at_us = now + DEFRAG_CHECK_US;
-        let percent = defrag_percent(&server.config, &alloc::allocator_stats(), ignored_bytes);
+        schedule_check(server);
+        let percent = defrag_percent(server, &alloc::allocator_stats());
+        let defrag = &mut server.keyspace.defrag;
         defrag.running_percent = defrag.running_percent.max(percent);
     }
     let is_pass_complete = run_defrag_slice(server);
     if is_pass_complete || !server.config.activedefrag {
-        end_defrag_pass(server, ignored_bytes);
+        end_defrag_pass(server);
     }
 }
 
@@ -116,7 +110,7 @@ fn schedule_defrag_slice(server: &mut Server, spent_us: u64) {
 }
 
 /// Ends a pass over the keys. Another follows if fragmentation is still high, unless defragmentation must rest.
-fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
+fn end_defrag_pass(server: &mut Server) {
     let now = server.now.mono.0;
     let gain = server.keyspace.end_defrag_pass();
     if server.memory.paid_defrag.is_running() {
@@ -140,12 +134,19 @@ fn end_defrag_pass(server: &mut Server, ignored_bytes: u64) {
         progress.handle_pass(MonoTime(now), wasted_bytes(&stats), is_fruitless);
     }
     let stops = is_fruitless || !is_enabled || progress.is_resting(MonoTime(now));
+    let percent = if stops { 0 } else { defrag_percent(server, &stats) };
     let defrag = &mut server.keyspace.defrag;
-    defrag.running_percent = if stops { 0 } else { defrag_percent(&server.config, &stats, ignored_bytes) };
+    defrag.running_percent = percent;
     if defrag.running_percent == 0 {
         defrag.total_us += now - defrag.since_us;
-        defrag.look_at_us = now + DEFRAG_CHECK_US;
+        schedule_check(server);
     }
+}
+
+fn schedule_check(server: &mut Server) {
+    let intake_bytes = server.intake_bytes();
+    let interval_us = server.ext_mut().defrag_progress.next_check_us(intake_bytes);
+    server.keyspace.defrag.look_at_us = server.now.mono.0 + interval_us;
 }
 
 /// When the next defragmentation slice starts, if defragmentation is running.
@@ -157,39 +158,12 @@ pub fn defragments_at(server: &Server) -> Option<MonoTime> {
     is_running.then_some(MonoTime(server.keyspace.defrag.next_at_us))
 }
 
-/// The bytes of fragmentation that are never worth removing. The default of `active-defrag-ignore-bytes` suits large
-/// servers, so a small memory limit lowers the value.
-fn defrag_ignored_bytes(server: &Server) -> u64 {
-    let configured = server.config.active_defrag_ignore_bytes;
-    if configured != DEFRAG_IGNORE_BYTES_DEFAULT {
-        return configured;
-    }
-    let limits = [server.memory.data_limit, server.memory.process_limit].into_iter().filter(|&limit| limit > 0);
-    match limits.min() {
-        Some(limit) => (limit as u64 / IGNORED_DIVISOR).clamp(DEFRAG_IGNORE_BYTES_MIN, configured),
-        None => configured,
-    }
+fn thresholds(server: &Server, active_bytes: usize) -> Thresholds {
+    let limits = Limits { data_bytes: server.memory.data_limit, process_bytes: server.memory.process_limit };
+    Thresholds::of(&server.config, limits, active_bytes)
 }
 
 /// The share of time to be spent on moving entries, in percent; zero if too little memory is wasted.
-fn defrag_percent(config: &Config, stats: &alloc::AllocatorStats, ignored_bytes: u64) -> u32 {
-    let wasted = wasted_bytes(stats);
-    let wasted_percent = wasted.saturating_mul(100) / stats.allocated.max(1);
-    let lower = config.active_defrag_threshold_lower as usize;
-    let upper = config.active_defrag_threshold_upper as usize;
-    if (wasted as u64) < ignored_bytes || wasted_percent < lower {
-        return 0;
-    }
-    // The share rises linearly from `cycle_min` at the lower threshold to `cycle_max` at the upper one.
-    let cycle_min = config.active_defrag_cycle_min as usize;
-    let cycle_max = config.active_defrag_cycle_max as usize;
-    let threshold_span = upper.saturating_sub(lower);
-    let above_lower = (wasted_percent - lower).min(threshold_span);
-    let increase = cycle_max.saturating_sub(cycle_min) * above_lower / threshold_span.max(1);
-    (cycle_min + increase) as u32
-}
-
-/// The free memory within the pages that hold allocations.
-fn wasted_bytes(stats: &alloc::AllocatorStats) -> usize {
-    stats.active.saturating_sub(stats.allocated)
+fn defrag_percent(server: &Server, stats: &alloc::AllocatorStats) -> u32 {
+    thresholds(server, stats.active).time_percent(&server.config, stats)
 }

@@ -7,6 +7,7 @@ pub mod backpressure;
 pub mod call;
 pub mod compression;
 pub(crate) mod defrag;
+mod defrag_thresholds;
 pub mod deliver;
 pub mod gates;
 pub mod memory;

@@ -14,8 +14,16 @@ const REST_US_MIN: u64 = 60_000_000;
 const GROWTH_DIVISOR: usize = 8;
 const GROWTH_BYTES_MIN: usize = 1 << 20;
 
+/// The interval between two checks of the fragmentation.
+const CHECK_US: u64 = 1_000_000;
+/// The shorter interval after one in which the server took in `FAST_INTAKE_BYTES`. Gaps can grow as fast as that intake.
+const FAST_CHECK_US: u64 = 100_000;
+const FAST_INTAKE_BYTES: u64 = 1 << 20;
+
 #[derive(Debug, Default)]
 pub(crate) struct DefragProgress {
+    /// `Server::intake_bytes` when the last check was scheduled.
+    checked_intake_bytes: u64,
     /// The wasted memory with which later measurements are compared.
     baseline_bytes: usize,
     gainless_passes: u32,
@@ -25,11 +33,20 @@ pub(crate) struct DefragProgress {
 }
 
 impl DefragProgress {
+    /// Returns the time until the next check of the fragmentation.
+    pub(crate) fn next_check_us(&mut self, intake_bytes: u64) -> u64 {
+        // CONFIG RESETSTAT lowers the counter.
+        let added_bytes = intake_bytes.saturating_sub(self.checked_intake_bytes);
+        self.checked_intake_bytes = intake_bytes;
+        if added_bytes >= FAST_INTAKE_BYTES { FAST_CHECK_US } else { CHECK_US }
+    }
+
     /// Records a measurement between passes. New fragmentation ends a rest.
     pub(crate) fn handle_measurement(&mut self, wasted_bytes: usize) {
         let growth_bytes_min = (self.baseline_bytes / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);
         if wasted_bytes >= self.baseline_bytes + growth_bytes_min {
-            *self = DefragProgress { baseline_bytes: wasted_bytes, ..DefragProgress::default() };
+            let checked_intake_bytes = self.checked_intake_bytes;
+            *self = DefragProgress { baseline_bytes: wasted_bytes, checked_intake_bytes, ..DefragProgress::default() };
         } else {
             self.baseline_bytes = self.baseline_bytes.min(wasted_bytes);
         }

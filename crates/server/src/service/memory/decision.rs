@@ -44,8 +44,9 @@ const GROWTH_DIVISOR: usize = 16;
 const SPARE_DIVISOR: usize = 2;
 /// The spare memory of socket buffers is at least `1 / SOCKET_SPARE_DIVISOR` of the margin, which bounds their probes.
 const SOCKET_SPARE_DIVISOR: usize = 4;
-/// Unused pages are purged in the background once they take `1 / BACKGROUND_PURGE_DIVISOR` of `working-memory`.
-const BACKGROUND_PURGE_DIVISOR: usize = 4;
+/// A full cache purges its unused pages once they take `1 / UNUSED_DIVISOR` of `maxmemory`, and `UNUSED_BYTES_MIN`.
+const UNUSED_DIVISOR: usize = 50;
+const UNUSED_BYTES_MIN: usize = 4 << 20;
 /// A large request exists this many times before the next probe: as received, and as a copy.
 const REQUEST_COPIES: usize = 2;
 
@@ -218,7 +219,7 @@ pub(super) fn pages(reading: &Reading, measure: impl FnOnce() -> Slack) -> Optio
 }
 
 fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
-    let &Reading { resident, sockets, data_limit, allowance, .. } = reading;
+    let &Reading { resident, sockets, data_limit, .. } = reading;
     let step = marks.margin / STEP_DIVISOR;
     let expected = reading.at_next_probe();
     // The last step below `high` is the last chance to spare the event loop the purge.
@@ -227,8 +228,9 @@ fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
         return Some(step);
     }
     // The allocator itself would keep the pages for ten seconds.
-    let is_beyond_budget = data_limit > 0 && resident - sockets > data_limit.saturating_add(allowance);
-    (is_beyond_budget && reading.is_purge_due()).then_some(allowance / BACKGROUND_PURGE_DIVISOR)
+    let unused_bytes_max = (data_limit / UNUSED_DIVISOR).max(UNUSED_BYTES_MIN);
+    let is_full = data_limit > 0 && resident - sockets > data_limit.saturating_add(unused_bytes_max);
+    (is_full && reading.is_purge_due()).then_some(unused_bytes_max)
 }
 
 fn relief(reading: &Reading, marks: &Marks) -> Relief {
@@ -435,17 +437,17 @@ mod tests {
     }
 
     #[test]
-    fn far_from_the_limit_unused_pages_are_purged_only_beyond_the_budget() {
+    fn far_from_the_limit_only_a_full_cache_purges_unused_pages() {
         let cache = |resident_mb| Reading { data_limit: 500 * MB, ..at(resident_mb, 0) };
         let table = [
             (at(800, 0), false),
-            (cache(564), false),
-            (cache(565), true),
-            (Reading { sockets: MB, ..cache(565) }, false),
-            (Reading { since_purge_us: 0, ..cache(565) }, false),
+            (cache(510), false),
+            (cache(511), true),
+            (Reading { sockets: MB, ..cache(511) }, false),
+            (Reading { since_purge_us: 0, ..cache(511) }, false),
         ];
         for (reading, purges) in table {
-            assert_eq!(decide(&reading).background_purge_min, purges.then_some(16 * MB), "{reading:?}");
+            assert_eq!(decide(&reading).background_purge_min, purges.then_some(10 * MB), "{reading:?}");
         }
     }
 
