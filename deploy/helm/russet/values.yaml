@@ -107,7 +107,7 @@ tls:
   # Require certificates from clients.
   authClients: false
 
-# A size, or a percentage of the memory limit such as "75%". Keep the limit at 1.25 x maxmemory + 64 MB or more.
+# A size, or a percentage of the memory limit such as "75%". See docs/operations/sizing.md for the highest shares.
 maxmemory: 1gb
 resources:
   requests: { cpu: 500m, memory: 1536Mi }
