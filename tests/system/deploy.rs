@@ -219,6 +219,9 @@ fn the_charts_relays_need_sentinels_and_live_without_a_master() {
     assert_eq!(all["Service"]["spec"]["selector"], *selector);
     assert_eq!(all["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"], *selector);
     assert_eq!(all["NetworkPolicy"]["spec"]["podSelector"]["matchLabels"], *selector);
+    // The last two ports are the tunnels of Linkerd and of Istio's ambient mode.
+    let admitted = [6379, 4143, 15008].map(|port| json!({ "port": port, "protocol": "TCP" }));
+    assert_eq!(all["NetworkPolicy"]["spec"]["ingress"], json!([{ "ports": admitted }]));
     let container = &deployment["template"]["spec"]["containers"][0];
     assert_eq!(container["livenessProbe"]["tcpSocket"]["port"], "relay");
     assert_eq!(container["readinessProbe"], Value::Null);

@@ -151,7 +151,8 @@ backup:
     resources: {}
 
 networkPolicy:
-  # Admit only the nodes to the bus port. A relay admits only connections to its port.
+  # Admit only the nodes to the bus port. A relay admits only its own port, and the tunnels of Linkerd and Istio. A
+  # cluster's nodes do not admit those tunnels: see "Service meshes" in docs/operations/kubernetes.md.
   enabled: true
 
 serviceMesh:

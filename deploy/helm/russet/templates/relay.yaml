@@ -94,5 +94,8 @@ spec:
   ingress:
     - ports:
         - { port: 6379, protocol: TCP }
+        # Linkerd and Istio's ambient mode deliver connections through these ports. Without a mesh, they are closed.
+        - { port: 4143, protocol: TCP }
+        - { port: 15008, protocol: TCP }
 {{- end }}
 {{- end }}
