@@ -399,6 +399,7 @@ fn documents() -> Vec<(PathBuf, String)> {
     files(&root.join("docs"), "md", &mut found);
     let beside_code = [
         "scripts/README.md",
+        "tests/README.md",
         "tests/guest/README.md",
         "tests/guest/drop-in.md",
         "tests/kubernetes/README.md",
