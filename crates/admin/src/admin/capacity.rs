@@ -15,6 +15,8 @@ const RESIDENT_DIVISOR: u64 = 32;
 const TOLERANCE_BYTES: u64 = 2 << 20;
 /// Keys of varied sizes take `1 / COARSE_EXCESS_DIVISOR` more memory with coarse size classes.
 const COARSE_EXCESS_DIVISOR: u64 = 20;
+/// A coarse class exceeds the fine class below it by at most `1 / COARSE_EXCESS_MAX_DIVISOR`.
+const COARSE_EXCESS_MAX_DIVISOR: u64 = 9;
 
 /// The two limits of a server's data. `u64::MAX` is no limit.
 #[derive(Clone, Copy, Debug)]
@@ -52,15 +54,24 @@ impl Capacity {
     }
 }
 
-/// Is the server a Russet before 0.9? Those releases have four size classes per doubling instead of eight.
+/// Does the server have eight size classes per doubling? Redis, Valkey and Russet before 0.9 have four.
+pub fn has_fine_size_classes(info: &Fields) -> bool {
+    info.0.contains_key("allocator_size_classes")
+}
+
+/// Is the server a Russet before 0.9?
 pub fn has_coarse_size_classes(info: &Fields) -> bool {
-    info.0.contains_key("russet_version") && !info.0.contains_key("allocator_size_classes")
+    info.0.contains_key("russet_version") && !has_fine_size_classes(info)
+}
+
+/// The most by which coarse size classes enlarge allocations that take `bytes` with fine ones.
+pub fn coarse_excess_max(bytes: u64) -> u64 {
+    bytes / COARSE_EXCESS_MAX_DIVISOR
 }
 
 /// An estimate of the additional memory that `bytes` of the source's data take on the target because of its size classes.
 pub fn size_class_excess(bytes: u64, source: &Fields, target: &Fields) -> u64 {
-    let is_source_finer = source.0.contains_key("allocator_size_classes");
-    if is_source_finer && has_coarse_size_classes(target) { bytes / COARSE_EXCESS_DIVISOR } else { 0 }
+    if has_fine_size_classes(source) && has_coarse_size_classes(target) { bytes / COARSE_EXCESS_DIVISOR } else { 0 }
 }
 
 #[cfg(test)]

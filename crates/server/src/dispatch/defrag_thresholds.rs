@@ -9,7 +9,9 @@ use crate::storage::alloc::AllocatorStats;
 const DEFAULT: Thresholds =
     Thresholds { ignored_bytes: DEFRAG_IGNORE_BYTES_DEFAULT, lower_percent: 10, upper_percent: 100 };
 /// For a full cache, whose gaps add to `maxmemory`, and for compression, whose gaps cancel its gain.
-const TIGHT: Thresholds = Thresholds { ignored_bytes: 4 << 20, lower_percent: 2, upper_percent: 5 };
+const TIGHT: Thresholds = Thresholds { ignored_bytes: SLAB_GAP_BYTES, lower_percent: 2, upper_percent: 5 };
+/// No pass can close the gaps of each size class's newest slabs. Those are larger with the large pages of aarch64.
+const SLAB_GAP_BYTES: u64 = if cfg!(target_arch = "aarch64") { 24 << 20 } else { 6 << 20 };
 /// Otherwise, at most `1 / IGNORED_DIVISOR` of a memory limit is ignored, but at least `IGNORED_BYTES_MIN`.
 const IGNORED_DIVISOR: u64 = 10;
 const IGNORED_BYTES_MIN: u64 = 8 << 20;
@@ -33,7 +35,10 @@ impl Thresholds {
     /// `active_bytes` is the size of the pages that hold allocations.
     pub(super) fn of(config: &Config, limits: Limits, active_bytes: usize) -> Thresholds {
         let is_full = limits.data_bytes > 0 && active_bytes > limits.data_bytes;
-        let defaults = if is_full || config.value_compression { TIGHT } else { Thresholds::relaxed(limits) };
+        let mut defaults = Thresholds::relaxed(limits);
+        if is_full || config.value_compression {
+            defaults = Thresholds { ignored_bytes: TIGHT.ignored_bytes.min(defaults.ignored_bytes), ..TIGHT };
+        }
         let lower_percent = config.active_defrag_threshold_lower as usize;
         let upper_percent = config.active_defrag_threshold_upper as usize;
         let mut thresholds =
@@ -83,7 +88,7 @@ mod tests {
     use super::*;
 
     const MB: usize = 1 << 20;
-    const CACHE: Limits = Limits { data_bytes: 500 * MB, process_bytes: 0 };
+    const CACHE: Limits = Limits { data_bytes: 2000 * MB, process_bytes: 0 };
 
     fn time_percent(config: &Config, limits: Limits, allocated_mb: usize, gap_mb: usize) -> u32 {
         let active = (allocated_mb + gap_mb) * MB;
@@ -95,13 +100,15 @@ mod tests {
     fn a_server_without_limits_uses_the_defaults_of_the_directives() {
         let config = Config::default();
         assert_eq!(Thresholds::of(&config, Limits::default(), 500 * MB), DEFAULT);
-        assert_eq!(Thresholds::of(&config, CACHE, 501 * MB), TIGHT);
+        assert_eq!(Thresholds::of(&config, CACHE, 2001 * MB), TIGHT);
     }
 
     #[test]
     fn only_a_full_cache_closes_small_gaps() {
         let config = Config::default();
-        for (allocated, gaps, percent) in [(500, 9, 0), (500, 10, 1), (500, 25, 25), (400, 49, 0), (400, 50, 1)] {
+        for (allocated, gaps, percent) in
+            [(2000, 39, 0), (2000, 40, 1), (2000, 100, 25), (1500, 149, 0), (1500, 150, 1)]
+        {
             assert_eq!(time_percent(&config, CACHE, allocated, gaps), percent, "{gaps} MB beside {allocated}");
         }
     }
@@ -117,12 +124,12 @@ mod tests {
     #[test]
     fn directives_that_were_changed_apply_to_a_full_cache() {
         let changed = [
-            Config { active_defrag_ignore_bytes: 60 << 20, ..Config::default() },
+            Config { active_defrag_ignore_bytes: 200 << 20, ..Config::default() },
             Config { active_defrag_threshold_lower: 11, ..Config::default() },
             Config { active_defrag_threshold_upper: 50, ..Config::default() },
         ];
         for config in changed {
-            assert_eq!(time_percent(&config, CACHE, 500, 45), 0);
+            assert_eq!(time_percent(&config, CACHE, 2000, 180), 0);
         }
     }
 }

@@ -51,7 +51,7 @@ const UNREFUSED_DIVISOR: usize = 4;
 const PAUSE_DIVISOR: usize = 2;
 /// `1 / EQUAL_SHARES_DIVISOR` of the replies' limit is divided equally among the clients.
 const EQUAL_SHARES_DIVISOR: usize = 4;
-/// The allocator's size classes add up to `1 / ROUNDING_DIVISOR` to a buffer.
+/// The allocator's size classes add less than `1 / ROUNDING_DIVISOR` to a buffer.
 const ROUNDING_DIVISOR: usize = 4;
 /// A scan may have `1 / SCAN_WINDOW_DIVISOR` of the budget in flight, within the following bounds.
 const SCAN_WINDOW_DIVISOR: usize = 8;

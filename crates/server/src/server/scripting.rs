@@ -190,7 +190,7 @@ impl Scripting {
     pub(crate) fn allocated_bytes(&self) -> usize {
         let of = |engine: Option<&Engine>| engine.map_or(0, Engine::allocated_bytes);
         let parked = of(self.parked.as_ref().map(|running| &*running.engine));
-        // Allocator size classes add up to 25% to the memory of the sources.
+        // Allocator size classes add less than 25% to the memory of the sources.
         let sources = (self.scripts.bytes() + self.libraries.bytes()) / 4 * 5;
         of(self.eval.as_deref()) + of(self.functions.as_deref()) + parked + sources
     }

@@ -389,7 +389,7 @@ impl SlotMigrations {
         self.exports.values().map(Export::waiting_bytes).sum()
     }
 
-    /// The memory of `waiting_bytes`. Chunks are rounded up to their size class, by an eighth on average.
+    /// The memory of `waiting_bytes`. Chunks are rounded up to their size class, by at most an eighth.
     pub(crate) fn memory_bytes(&self) -> usize {
         let of = |export: &Export| {
             (export.outbox_bytes + export.unsent) / 8 * 9 + export.tail.bytes.capacity() + export.held.bytes.capacity()

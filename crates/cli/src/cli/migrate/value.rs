@@ -7,6 +7,8 @@ use super::keys::{Database, shared};
 use super::layout::version;
 use super::stream;
 use crate::admin::Result;
+use crate::admin::capacity::{coarse_excess_max, has_coarse_size_classes, has_fine_size_classes};
+use crate::admin::client::Fields;
 use crate::admin::connection::{Frame, FrameExt};
 
 /// Limits how far a page exceeds its byte budget when large elements follow small ones.
@@ -162,21 +164,33 @@ pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, 
 }
 
 impl Value {
-    /// The memory that the key takes on a server, rather overestimated.
-    pub(super) fn memory(&self) -> u64 {
+    /// The memory that the key takes on `target`, rather overestimated.
+    pub(super) fn memory(&self, source: &Database<'_>, target: &Database<'_>) -> u64 {
+        self.memory_between(&source.node_of(&self.key).info, &target.node_of(&self.key).info)
+    }
+
+    fn memory_between(&self, source: &Fields, target: &Fields) -> u64 {
         /// A key's header, and its share of the key table and of the expiry index.
         const HEADER_BYTES: u64 = 16;
         const INDEX_BYTES: u64 = 24;
         /// The header of a string that is not stored together with its key, because it is long or written in pieces.
         const BUFFER_HEADER_BYTES: u64 = 80;
-        // Allocators have four sizes between powers of two.
-        let allocation = |bytes: u64| bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16));
+        if self.usage > 0 {
+            let is_coarser = has_fine_size_classes(source) && has_coarse_size_classes(target);
+            let excess_bytes = if is_coarser { coarse_excess_max(self.usage) } else { 0 };
+            return self.usage.saturating_add(excess_bytes + INDEX_BYTES);
+        }
+        let classes_per_doubling = if has_fine_size_classes(target) { 8 } else { 4 };
+        let allocation = |bytes: u64| {
+            let step = bytes.next_power_of_two() / 2 / classes_per_doubling;
+            bytes.next_multiple_of(step.max(16))
+        };
         let key = self.key.len() as u64 + HEADER_BYTES;
         let length = self.length.min(u64::MAX / 8);
         let separate = allocation(key + HEADER_BYTES) + allocation(length);
         let is_separate = length > PAGE_BYTES_MIN.min(crate::types::string::INLINE_MAX as u64);
         let own = if is_separate { separate + BUFFER_HEADER_BYTES } else { separate.min(allocation(key + length)) };
-        (if self.usage > 0 { self.usage } else { own }).saturating_add(INDEX_BYTES)
+        own + INDEX_BYTES
     }
 
     pub(super) fn has_pages(&self) -> bool {
@@ -263,5 +277,26 @@ fn length_command(kind: &[u8]) -> &'static str {
         b"MBbloom--" => "BF.CARD",
         b"trietype0" => "FT.SUGLEN",
         _ => "EXISTS",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(names: &[&str]) -> Fields {
+        Fields(names.iter().map(|name| (name.to_string(), "8".to_owned())).collect())
+    }
+
+    #[test]
+    fn the_memory_of_a_key_follows_the_size_classes_of_its_target() {
+        let fine = info(&["russet_version", "allocator_size_classes"]);
+        let coarse = info(&["russet_version"]);
+        let string = Value { key: "key".into(), kind: "string".into(), length: 1030, bytes: 1030, usage: 0 };
+        assert_eq!(string.memory_between(&coarse, &fine), 1152 + 24);
+        assert_eq!(string.memory_between(&fine, &coarse), 1280 + 24);
+        let hash = Value { kind: "hash".into(), usage: 9000, ..string };
+        assert_eq!(hash.memory_between(&coarse, &coarse), 9000 + 24);
+        assert_eq!(hash.memory_between(&fine, &coarse), 10_000 + 24);
     }
 }

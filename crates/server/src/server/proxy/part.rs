@@ -228,7 +228,7 @@ impl Condition {
 }
 
 /// The memory that an allocation of `bytes` occupies. For small allocations this is a cheaper upper bound: size classes
-/// add at most 25%.
+/// add less than 25%.
 #[inline]
 pub(super) fn allocated(bytes: usize) -> usize {
     if bytes <= 4096 { (bytes + bytes / 4).next_multiple_of(16) } else { good_size(bytes) }

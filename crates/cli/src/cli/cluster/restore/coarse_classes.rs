@@ -1,5 +1,5 @@
 //! The additional memory that a key takes on a Russet before 0.9, which has four size classes per doubling. Each of
-//! those classes is one of today's too, so a key's present allocations determine it.
+//! those classes is also one of the eight finer ones, so a key's allocations in this release determine it.
 
 use russet_core::prelude::*;
 
@@ -8,8 +8,10 @@ use crate::storage::{EntryRef, Object, Type, Value};
 
 /// Up to this size, the classes of both releases are 8 bytes apart.
 const SAME_UP_TO_BYTES: usize = 64;
-/// A coarse class exceeds the fine class below it by at most `1 / EXCESS_DIVISOR`.
-const EXCESS_DIVISOR: u64 = 9;
+/// The allocator's page size, by which it rounds a large allocation. The target is assumed to have the same.
+const PAGE_BYTES: usize = good_size((1 << 30) + 1) - (1 << 30);
+/// Above this size, allocations take whole pages in both releases.
+const PAGED_FROM: usize = 8 * PAGE_BYTES;
 /// Those releases store a string outside its entry if it has this length, and if that saves `EXTERNAL_SAVING_MIN`.
 const EXTERNAL_LEN_MIN: usize = 256;
 const EXTERNAL_SAVING_MIN: usize = 32;
@@ -40,11 +42,6 @@ pub(super) fn excess_of(entry: EntryRef<'_>) -> Excess {
     Excess::Exactly(bytes as u64)
 }
 
-/// The largest excess of allocations that take `bytes` in this release.
-pub(super) fn excess_max(bytes: u64) -> u64 {
-    bytes / EXCESS_DIVISOR
-}
-
 fn string_bytes(entry: EntryRef<'_>, len: usize) -> usize {
     let expiry_bytes = if entry.expire_at().is_some() { EXPIRY_BYTES } else { 0 };
     let head_bytes = HEAD_BYTES + expiry_bytes + entry.key().len() + LENGTH_BYTES;
@@ -57,9 +54,8 @@ fn excess_of_allocation(size: usize) -> usize {
     coarse_size(size) - good_size(size)
 }
 
-/// `good_size` of those releases, with pages of 4 KiB.
+/// `good_size` of those releases.
 fn coarse_size(size: usize) -> usize {
-    const PAGED_FROM: usize = 32 << 10;
     if size <= SAME_UP_TO_BYTES || size > PAGED_FROM {
         return good_size(size);
     }
@@ -70,6 +66,7 @@ fn coarse_size(size: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::capacity::coarse_excess_max;
     use crate::storage::OwnedEntry;
     use crate::types::string;
 
@@ -92,7 +89,7 @@ mod tests {
     #[test]
     fn no_allocation_exceeds_the_upper_bound() {
         for size in 1..40_000 {
-            assert!(excess_of_allocation(size) as u64 <= excess_max(good_size(size) as u64), "{size}");
+            assert!(excess_of_allocation(size) as u64 <= coarse_excess_max(good_size(size) as u64), "{size}");
         }
     }
 }

@@ -12,6 +12,7 @@ use russet_search::prelude::*;
 
 use super::coarse_classes::{self, Excess};
 use super::target::{Layout, Policy};
+use crate::admin::capacity::coarse_excess_max;
 use crate::base::crc::crc64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::slots::SlotSet;
@@ -51,6 +52,8 @@ const SAMPLE_BYTES_MIN: u64 = 512 << 10;
 pub(super) struct Demand {
     /// With all keys.
     pub(super) all_bytes: u64,
+    /// The part of `all_bytes` that is only an upper bound of the growth of collections in coarse size classes.
+    pub(super) uncertain_bytes: u64,
     /// With only the keys that the master cannot evict.
     pub(super) unevictable_bytes: u64,
     /// The part of `unevictable_bytes` that is extrapolated from samples of indexes, or to coarse size classes. It can be
@@ -156,7 +159,7 @@ impl Meter {
         let allocated_bytes = balance.unsigned_abs();
         let (certain_bytes, uncertain_bytes) = match excess {
             Excess::Exactly(bytes) => (allocated_bytes + bytes, 0),
-            Excess::Unknown => (allocated_bytes, coarse_classes::excess_max(allocated_bytes)),
+            Excess::Unknown => (allocated_bytes, coarse_excess_max(allocated_bytes)),
         };
         let keeps_history = matches!(self.policy.name.as_str(), "allkeys-adaptive" | "allkeys-s3fifo");
         let history_bytes = if keeps_history { HISTORY_BYTES_PER_KEY } else { 0 };
@@ -177,6 +180,7 @@ impl Meter {
         let index_bytes: u64 = unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum();
         Demand {
             all_bytes: needed(&self.all),
+            uncertain_bytes: self.all.uncertain_bytes,
             unevictable_bytes: needed(unevictable) + evictable_databases * BYTES_PER_DATABASE,
             extrapolated_bytes: index_bytes + unevictable.uncertain_bytes,
             key_bytes: self.all.key_bytes,
