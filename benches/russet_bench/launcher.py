@@ -35,6 +35,9 @@ class Program:
             raise BenchError(f"{self.path} is not an executable file")
         return found
 
+    def arguments(self, host: str, port: int, directory: str, options: Sequence[str]) -> list[str]:
+        return ["--bind", host, "--port", str(port), "--save", "", "--dir", directory, *options]
+
 
 class LoadError(BenchError):
     """redis-benchmark failed, as it does on the first error reply."""
@@ -97,7 +100,7 @@ def launch(
     ) as directory:
         log = Path(directory, "log")
         command = [*prefix, *(pinned_to(SERVER_CORE) if pin else []), executable]
-        command += ["--bind", host, "--port", str(port), "--save", "", "--dir", directory, *options]
+        command += program.arguments(host, port, directory, options)
         with spawn(command, log, program.preload) as process:
 
             def is_ready() -> bool:
