@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from . import ROOT
@@ -26,6 +26,8 @@ class Case:
     # Commands that run first, given the number of requests.
     setup: Callable[[int], Iterable[Request]] | None = None
     server_options: Sequence[str] = ()
+    # Dragonfly has neither eviction policies nor small memory limits, and rejects a script's undeclared keys.
+    suits_dragonfly: bool = True
 
 
 @dataclass(frozen=True)
@@ -106,7 +108,7 @@ SHAPES = {
 def speed_cases() -> dict[str, Case]:
     cases = COMMAND_CASES | {name: _script_case(*script) for name, script in SCRIPTS.items()}
     if (NODE_MODULES / "bullmq").exists():
-        cases["script: BullMQ's moveToActive"] = _bullmq_case()
+        cases["script: BullMQ's moveToActive"] = replace(_bullmq_case(), suits_dragonfly=False)
     else:
         print("Skipping BullMQ's moveToActive: run scripts/test --extended to install BullMQ", file=sys.stderr)
     return cases | dict(_eviction_cases())
@@ -146,5 +148,6 @@ def _eviction_cases() -> Iterator[tuple[str, Case]]:
             expiry = " EX 100000" if policy.startswith("volatile") else ""
             loads = [f"-c 50 -P 16 -r 1000000000 SET key:__rand_int__ {'x' * size}{expiry}" for size in sizes]
             options = ["--maxmemory", "20mb", "--maxmemory-policy", policy]
-            case = Case(loads[0], 500_000, [(load, writes) for load in loads], server_options=options)
+            warmup = [(load, writes) for load in loads]
+            case = Case(loads[0], 500_000, warmup, server_options=options, suits_dragonfly=False)
             yield f"SET into a full cache, {policy}{suffix}", case

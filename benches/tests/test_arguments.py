@@ -36,7 +36,7 @@ DOCUMENTED = [
     "reference --cases small,bgsave --scale 0.1 --program p",
     "relay --scale 0.5 --idle 9 --program p --haproxy h",
     "relay-faults --binary p --redis r --faults kill,relay",
-    "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin --preload l",
+    "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin --preload l --dragonfly d",
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
     "sentinel-failover --program p --down-after 1000",

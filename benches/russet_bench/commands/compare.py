@@ -17,13 +17,14 @@ from ctypes.util import find_library
 from dataclasses import replace
 from functools import partial
 
-from .. import ROOT, BenchError, options, probes, workloads
+from .. import ROOT, BenchError, dragonfly, options, probes, workloads
 from ..launcher import LoadError, Program, Server, launch
 from ..report import Metric, Report, Sample, labelled
 
 CPU_TIME = """CPU time per request
 User and system time of the server, in microseconds. Each round starts a new server without persistence on one core;
-redis-benchmark runs 50 clients on another. "n/a" means that the server rejected writes with an OOM error.
+redis-benchmark runs 50 clients on another. "n/a" means that the server rejected writes with an OOM error,
+or cannot run the case.
 """
 THROUGHPUT = """Throughput and latency
 As reported by redis-benchmark, in the runs that measure CPU time per request.
@@ -46,6 +47,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="run all servers on one core at once, for machines whose speed varies; omits throughput and latency",
     )
     parser.add_argument("--all", action="store_true", help="include older versions of Redis")
+    dragonfly.add_option(parser)
     # Accepted for compatibility: only --record writes.
     parser.add_argument("--no-write", action="store_true", help=SUPPRESS)
 
@@ -53,6 +55,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def run(args: Namespace) -> None:
     cases = select_cases(args.cases or "*") if args.only != "memory" else {}
     programs = [Program("Russet", args.program or build()), *reference_servers(include_older=args.all)]
+    programs += dragonfly.prepare(args)
     reports = measure_speed(programs, cases, args) if cases else []
     if args.only != "speed":
         memory = Report(MEMORY, programs, args.rounds)
@@ -112,8 +115,10 @@ def identify(path: str) -> Program:
 def measure_speed(programs: list[Program], cases: dict[str, workloads.Case], args: Namespace) -> list[Report]:
     schedule = "All servers share that core at the same time." if args.together else "The servers run one at a time."
     cpu, throughput = Report(CPU_TIME + schedule, programs, args.rounds), Report(THROUGHPUT, programs, args.rounds)
-    groups = [programs] if args.together else [[program] for program in programs]
     for name, case in cases.items():
+        # Dragonfly is last, so the other servers keep their columns without it.
+        able = [program for program in programs if case.suits_dragonfly or not isinstance(program, dragonfly.Dragonfly)]
+        groups = [able] if args.together else [[program] for program in able]
         scaled = replace(case, requests=int(case.requests * args.scale))
         for _ in cpu.rounds(name):
             results = [result for group in groups for result in run_group(group, scaled)]

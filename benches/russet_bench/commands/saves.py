@@ -6,9 +6,10 @@ is the three seconds before BGSAVE. Memory is the proportional set size of the s
 
 import time
 from argparse import ArgumentParser, Namespace
+from dataclasses import replace
 from functools import partial
 
-from .. import BenchError, options, probes
+from .. import BenchError, dragonfly, options, probes
 from ..launcher import Program, Server, launch, wait_until
 from ..pinger import pinging
 from ..report import Metric, Report, Sample, labelled
@@ -30,6 +31,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     options.add_rounds(parser)
     options.add_pin(parser)
     options.add_preload(parser)
+    dragonfly.add_option(parser)
     parser.add_argument("--keys", type=options.at_least(1), default=3_000_000)
     parser.add_argument("--elements", type=options.at_least(1), default=5_000_000)
     parser.add_argument(
@@ -38,7 +40,13 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def run(args: Namespace) -> None:
-    report = Report(__doc__, options.with_preload(args.server or [options.RELEASE_BUILD], args.preload), args.rounds)
+    programs = options.with_preload(args.server or [options.RELEASE_BUILD], args.preload)
+    for rival in dragonfly.prepare(args):
+        programs.append(rival)
+        if not args.pin:
+            # The other servers save on a second core.
+            programs.append(replace(rival, name=f"{rival.name}, two threads", threads=2))
+    report = Report(__doc__, programs, args.rounds)
     for shape in args.shapes:
         report.measure(partial(measure, shape=shape, args=args), shape)
     report.publish(args)
@@ -68,7 +76,9 @@ def observe(server: Server, command: str, seconds_min: float) -> Sample:
 
     def is_done() -> bool:
         memory.append(probes.proportional_bytes(server))
-        is_saving = server.client.info("persistence")["rdb_bgsave_in_progress"] == "1"
+        state = server.client.info("persistence")
+        # Only Dragonfly has `saving`. Its `rdb_bgsave_in_progress` stays 1 after the save.
+        is_saving = state.get("saving", state["rdb_bgsave_in_progress"]) == "1"
         return not is_saving and time.monotonic() - start >= seconds_min
 
     with pinging(server) as latency:
