@@ -1,6 +1,8 @@
 """The speed cases and memory shapes of the `compare` benchmark."""
 
+import base64
 import hashlib
+import math
 import os
 import subprocess
 import sys
@@ -95,6 +97,12 @@ SHAPES = {
     "key with 32 bytes": Shape(1_500_000, lambda i: ("SET", f"key:{i:012}", "x" * 32)),
     "the same with a TTL": Shape(1_500_000, lambda i: ("SET", f"key:{i:012}", "x" * 32, "EX", 100_000 + i % 5000)),
     "key with an integer": Shape(1_500_000, lambda i: ("SET", f"key:{i:012}", i)),
+    "key with 100 random bytes": Shape(750_000, lambda i: ("SET", f"key:{i:012}", _random(i, 100))),
+    "key with 100 bytes of ASCII": Shape(750_000, lambda i: ("SET", f"key:{i:012}", _ascii(i, 100))),
+    "key with 1000 random bytes": Shape(375_000, lambda i: ("SET", f"key:{i:012}", _random(i, 1000))),
+    "key with 1000 bytes of ASCII": Shape(375_000, lambda i: ("SET", f"key:{i:012}", _ascii(i, 1000))),
+    "key with 50 to 2000 random bytes": Shape(375_000, lambda i: ("SET", f"key:{i:012}", _random(i, _spread(i)))),
+    "key with 50 to 2000 bytes of ASCII": Shape(375_000, lambda i: ("SET", f"key:{i:012}", _ascii(i, _spread(i)))),
     "hash of 10 fields": Shape(
         150_000, lambda i: ("HSET", f"h:{i:010}", *(word for j in range(10) for word in (f"field{j}", f"value{i + j}")))
     ),
@@ -112,6 +120,20 @@ def speed_cases() -> dict[str, Case]:
     else:
         print("Skipping BullMQ's moveToActive: run scripts/test --extended to install BullMQ", file=sys.stderr)
     return cases | dict(_eviction_cases())
+
+
+def _random(index: int, size: int) -> bytes:
+    return hashlib.shake_128(b"%d" % index).digest(size)
+
+
+def _ascii(index: int, size: int) -> bytes:
+    return base64.b64encode(_random(index, size))[:size]
+
+
+def _spread(index: int) -> int:
+    """A log-uniform size from 50 to 2,000. Multiples of the golden ratio cover the range evenly."""
+    position = index * 0.6180339887 % 1
+    return round(50 * math.pow(40, position))
 
 
 def _script_case(

@@ -48,3 +48,11 @@ class DragonflyTest(unittest.TestCase):
         with mock.patch.object(compare, "run_group", lambda group, _: [result] * len(group)):
             (report,) = compare.measure_speed([Program("a", "a"), ECHO], cases, args)
         self.assertIn("| evict | 2.00 (2.00 to 2.00) | n/a |", str(report))
+
+    def test_ascii_and_random_shapes_differ_only_in_their_alphabet(self):
+        text = workloads.SHAPES["key with 50 to 2000 bytes of ASCII"]
+        binary = workloads.SHAPES["key with 50 to 2000 random bytes"]
+        for index in range(100):
+            self.assertTrue(text.request(index)[2].isascii())
+            self.assertFalse(binary.request(index)[2].isascii())
+            self.assertEqual(len(text.request(index)[2]), len(binary.request(index)[2]))
