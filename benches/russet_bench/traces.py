@@ -25,6 +25,10 @@ class Trace:
     def data_bytes(self) -> int:
         return sum(self.sizes.values()) + KEY_BYTES * len(self.sizes)
 
+    def truncated(self, reads: int) -> "Trace":
+        keys = self.keys[:reads]
+        return Trace(self.name, keys, {key: self.sizes[key] for key in keys})
+
 
 def synthetic(shape: str, requests: int) -> Trace:
     keys = list(_pattern(shape, requests))

@@ -25,6 +25,7 @@ DOCUMENTED = [
     "large-values a=p b=q --megabytes 9 --types string,hash --compressible --preload l",
     "layout --server a=p --shards 2 --keys 1000 --value 200 --requests 100 --rate 9 --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 --idle 0 --writers 2 p q",
+    "misses a=p b=q --dragonfly d --traces t u --policies allkeys-lru --copies 4 --reads 9 --megabytes 512",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
     "pauses --keys 9 --events save,connections --program p --also b=q",
