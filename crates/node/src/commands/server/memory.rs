@@ -103,7 +103,8 @@ fn diagnosis(server: &Server, memory: &MemoryUse) -> String {
         ),
         (
             exceeds(rss, allocator.resident, 1.1),
-            "High process RSS overhead: more than a tenth of resident memory is not the allocator's. Scripts may hold it."
+            "High process RSS overhead: more than a tenth of resident memory is not the allocator's. The program's \
+             own pages take about 13 MB of it."
                 .to_owned(),
         ),
         (
