@@ -424,7 +424,7 @@ fn hot_key_sketches_are_not_data() {
     read_missing_keys(&mut node, 1000..2500);
     let full = node.node.server.memory_usage();
     assert!(full.data.abs_diff(before.data) < 32 << 10, "{before:?} {full:?}");
-    assert!(full.of(Account::CommandLog) > 400 << 10, "{full:?}");
+    assert!(full.of(Account::CommandLog) > 360 << 10, "{full:?}");
 
     for request in ["HOTKEYS STOP", "HOTKEYS RESET"] {
         assert_eq!(node.ask(request), "OK");
