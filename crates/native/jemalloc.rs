@@ -12,8 +12,8 @@ use crate::variable;
 /// The base-2 logarithm of the spacing of size classes. With 8 bytes, an entry of 56 bytes occupies 56, not 64. This is
 /// safe because `storage/alloc.rs` explicitly requests every alignment above 8.
 const LG_QUANTUM: &str = "3";
-/// The base-2 logarithm of the number of size classes per doubling; jemalloc's own value is 2. With 4, the metadata of
-/// each slab would double, and partly used slabs would cost a small server more than the finer classes save.
+/// The base-2 logarithm of the number of size classes per doubling; jemalloc's own value is 2. Sixteen classes would
+/// double the metadata of each slab, and their partly used slabs would cost a small server more than they save.
 /// `storage/size_class.rs` assumes the same classes. After a change, run `scripts/check-allocator`.
 const LG_CLASSES_PER_DOUBLING: u32 = 3;
 /// By default, a size class that is a power of two gets slabs of one or two pages. With pages of 4 KiB, the metadata of
