@@ -17,6 +17,9 @@ pub(super) struct SentinelClients {
     named: BTreeSet<String>,
     /// The users of the nameless clients whose last command was a SUBSCRIBE that had no effect.
     refused: BTreeSet<String>,
+    /// The users of the nameless clients whose last command was one that a sentinel repeats. Russet's sentinel closes a
+    /// link whose SUBSCRIBE was refused, so only its other link can be seen.
+    polling: BTreeSet<String>,
 }
 
 /// Reports the permissions that keep the sentinels of a master from announcing themselves there. `results` has the
@@ -65,7 +68,10 @@ impl SentinelClients {
             let Some(user) = settings.user(name) else { return false };
             missing_rules(&user, &["slaveof"]).is_none() && missing_rules(&user, &["client|setname"]).is_some()
         };
-        self.named.iter().chain(self.refused.iter().filter(is_for_sentinels)).cloned().collect()
+        let may_not_subscribe =
+            |name: &&String| settings.user(name).is_some_and(|user| missing_rules(&user, &["subscribe"]).is_some());
+        let nameless = self.refused.iter().chain(self.polling.iter().filter(may_not_subscribe));
+        self.named.iter().chain(nameless.filter(is_for_sentinels)).cloned().collect()
     }
 
     async fn list(client: &Client, node: &Node, request: &[&str]) -> Result<SentinelClients> {
@@ -78,6 +84,8 @@ impl SentinelClients {
                 clients.named.insert(field("user=").to_owned());
             } else if name.is_empty() && field("cmd=") == "subscribe" && field("sub=") == "0" {
                 clients.refused.insert(field("user=").to_owned());
+            } else if name.is_empty() && ["ping", "info", "publish"].contains(&field("cmd=")) {
+                clients.polling.insert(field("user=").to_owned());
             }
         }
         Ok(clients)
