@@ -22,6 +22,9 @@ const HEADROOM_MIN: usize = 96 << 20;
 /// Returning an unused page to the kernel splits the huge page around it, so up to `1 / UNUSED_DIVISOR` of the heap is
 /// kept for reuse.
 const UNUSED_DIVISOR: usize = 64;
+/// The unused pages are measured again once the heap or the resident memory has changed by this much, or
+/// this much has been allocated.
+const MEASURED_BYTES_MIN: usize = 1 << 20;
 const CHECK_US: u64 = 100_000;
 /// A turn that takes this long while the heap grows and the kernel compacts memory has probably waited for a huge page.
 const STALL_US: u64 = 5000;
@@ -36,6 +39,16 @@ pub(super) struct HugePages {
     /// Has a turn since the last check stalled clients?
     has_stalled: bool,
     last: Sample,
+    unused: UnusedPages,
+}
+
+/// A measurement of the allocator's unused pages, which takes tens of microseconds, and the state in which it was taken.
+#[derive(Clone, Copy, Default)]
+struct UnusedPages {
+    bytes: usize,
+    used: usize,
+    resident: usize,
+    allocated_total: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -79,7 +92,7 @@ impl HugePages {
         // Once the allocator has begun to return unused pages, it resumes keeping them only at half the threshold, so
         // that its decay can make progress.
         let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
-        let keeps_unused = self.is_allowed && alloc::dirty_bytes() <= unused_max;
+        let keeps_unused = self.is_allowed && self.unused.refresh(sample) <= unused_max;
         if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {
             russet_core::internal::keep_unused_pages(keeps_unused);
         }
@@ -97,6 +110,20 @@ impl HugePages {
             && resident + HEADROOM_MIN.max(limit / HEADROOM_DIVISOR) <= limit
             && now_us >= self.paused_until_us;
         self.is_allowed
+    }
+}
+
+impl UnusedPages {
+    /// Returns the size of the unused pages. A quiet server reuses the last measurement.
+    fn refresh(&mut self, sample: Sample) -> usize {
+        let Sample { used, resident, .. } = sample;
+        let allocated_total = russet_core::internal::thread_allocated_bytes();
+        let allocated = (allocated_total - self.allocated_total) as usize;
+        let change = allocated.max(used.abs_diff(self.used)).max(resident.abs_diff(self.resident));
+        if change >= MEASURED_BYTES_MIN {
+            *self = UnusedPages { bytes: alloc::dirty_bytes(), used, resident, allocated_total };
+        }
+        self.bytes
     }
 }
 

@@ -17,6 +17,8 @@ use crate::base::time::MonoTime;
 /// An upload has stalled if less than `PROGRESS_BYTES` have arrived in `STALL_US`.
 const PROGRESS_BYTES: usize = 16 * 1024;
 const STALL_US: u64 = 5_000_000;
+/// How long a peak of the reservations counts as recent.
+const PEAK_US: u64 = 10_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Uploads {
@@ -28,6 +30,9 @@ pub(crate) struct Uploads {
     exempt: Option<u64>,
     /// The sum of all reservations.
     reserved_bytes: usize,
+    /// The highest recent value of `reserved_bytes`, and its time.
+    peak_bytes: usize,
+    peak_at: MonoTime,
     forwarded_bytes: usize,
     waiting_count: usize,
     /// The bytes that all uploads but the exempt one may reserve. None until the process has been measured.
@@ -59,6 +64,11 @@ impl Uploads {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.by_age.is_empty()
+    }
+
+    /// The most bytes that uploads have recently reserved at once.
+    pub(crate) fn recent_peak_bytes(&self, now: MonoTime) -> usize {
+        if now.since(self.peak_at) < PEAK_US { self.peak_bytes } else { 0 }
     }
 
     /// Does any upload wait for a reservation?
@@ -188,6 +198,10 @@ impl Uploads {
         upload.reserved_bytes = upload.announced_bytes;
         upload.progress.at = now;
         self.reserved_bytes += added_bytes;
+        if self.reserved_bytes >= self.recent_peak_bytes(now) {
+            self.peak_bytes = self.reserved_bytes;
+            self.peak_at = now;
+        }
         self.waiting_count -= 1;
         true
     }

@@ -47,6 +47,9 @@ const SOCKET_SPARE_DIVISOR: usize = 4;
 /// A full cache purges its unused pages once they take `1 / UNUSED_DIVISOR` of `maxmemory`, and `UNUSED_BYTES_MIN`.
 const UNUSED_DIVISOR: usize = 50;
 const UNUSED_BYTES_MIN: usize = 4 << 20;
+/// Within `working-memory`, it also keeps this multiple of the recent uploads, whose successors would fault the pages in
+/// again. Beyond that, a purge is worthwhile once it frees one such part.
+const UPLOADS_FACTOR: usize = 4;
 /// A large request exists this many times before the next probe: as received, and as a copy.
 const REQUEST_COPIES: usize = 2;
 
@@ -64,6 +67,8 @@ pub(super) struct Reading {
     pub(super) unfinished: usize,
     /// Will those requests be copied for the replicas or the AOF?
     pub(super) is_propagating: bool,
+    /// `Uploads::recent_peak_bytes`.
+    pub(super) recent_uploads: usize,
     /// `Memory::data_limit`.
     pub(super) data_limit: usize,
     /// `Server::working_allowance`.
@@ -219,7 +224,7 @@ pub(super) fn pages(reading: &Reading, measure: impl FnOnce() -> Slack) -> Optio
 }
 
 fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
-    let &Reading { resident, sockets, data_limit, .. } = reading;
+    let &Reading { resident, sockets, data_limit, allowance, recent_uploads, .. } = reading;
     let step = marks.margin / STEP_DIVISOR;
     let expected = reading.at_next_probe();
     // The last step below `high` is the last chance to spare the event loop the purge.
@@ -229,8 +234,11 @@ fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
     }
     // The allocator itself would keep the pages for ten seconds.
     let unused_bytes_max = (data_limit / UNUSED_DIVISOR).max(UNUSED_BYTES_MIN);
-    let is_full = data_limit > 0 && resident - sockets > data_limit.saturating_add(unused_bytes_max);
-    (is_full && reading.is_purge_due()).then_some(unused_bytes_max)
+    let upload_bytes = (UPLOADS_FACTOR * recent_uploads).min(allowance);
+    let excess_bytes_max = unused_bytes_max.max(upload_bytes);
+    let is_excessive = data_limit > 0 && resident - sockets > data_limit.saturating_add(excess_bytes_max);
+    let purged_bytes_min = unused_bytes_max.max(upload_bytes / UPLOADS_FACTOR);
+    (is_excessive && reading.is_purge_due()).then_some(purged_bytes_min)
 }
 
 fn relief(reading: &Reading, marks: &Marks) -> Relief {
@@ -315,6 +323,7 @@ mod tests {
             allocated: 800 * MB,
             unfinished: 0,
             is_propagating: false,
+            recent_uploads: 0,
             data_limit: 0,
             allowance: 64 * MB,
             relieved: relieved_mb * MB,
@@ -448,6 +457,16 @@ mod tests {
         ];
         for (reading, purges) in table {
             assert_eq!(decide(&reading).background_purge_min, purges.then_some(10 * MB), "{reading:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_cache_keeps_pages_for_large_uploads_within_its_working_memory() {
+        for (upload_mb, resident_mb, purged_mb) in
+            [(8, 532, None), (8, 533, Some(10)), (32, 564, None), (32, 565, Some(16))]
+        {
+            let reading = Reading { data_limit: 500 * MB, recent_uploads: upload_mb * MB, ..at(resident_mb, 0) };
+            assert_eq!(decide(&reading).background_purge_min, purged_mb.map(|mb| mb * MB), "{reading:?}");
         }
     }
 

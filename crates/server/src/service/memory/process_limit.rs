@@ -112,6 +112,7 @@ fn read(server: &mut Server) -> Option<Reading> {
         sockets,
         allocated: alloc::used_memory(),
         unfinished: clients.unfinished,
+        recent_uploads: memory.uploads.recent_peak_bytes(now),
         is_propagating: server.propagation.enabled,
         data_limit: memory.data_limit,
         relieved: memory.probe.relieved_bytes,
