@@ -12,7 +12,7 @@ const SAME_UP_TO_BYTES: usize = 64;
 const PAGE_BYTES: usize = good_size((1 << 30) + 1) - (1 << 30);
 /// Above this size, allocations take whole pages in both releases.
 const PAGED_FROM: usize = 8 * PAGE_BYTES;
-/// Those releases store a string outside its entry if it has this length, and if that saves `EXTERNAL_SAVING_MIN`.
+/// Before 0.9, a string of at least this length is stored outside its entry if that saves `EXTERNAL_SAVING_MIN`.
 const EXTERNAL_LEN_MIN: usize = 256;
 const EXTERNAL_SAVING_MIN: usize = 32;
 /// The parts of an entry besides its key: the header and the key's length, the expiry, the string's length, a pointer.
@@ -54,7 +54,7 @@ fn excess_of_allocation(size: usize) -> usize {
     coarse_size(size) - good_size(size)
 }
 
-/// `good_size` of those releases.
+/// The result of `good_size` before 0.9.
 fn coarse_size(size: usize) -> usize {
     if size <= SAME_UP_TO_BYTES || size > PAGED_FROM {
         return good_size(size);
