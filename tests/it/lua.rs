@@ -143,3 +143,16 @@ fn lua_has_no_function_that_accesses_the_operating_system() {
     // This `loadlib` is mlua's, and only raises an error.
     assert_eq!(Lua::new().load(script).eval::<String>().expect("the names"), "clock loadlib");
 }
+
+/// An instrumented build keeps every function of mlua-sys, so it links only if this test does.
+#[test]
+fn the_c_api_refuses_to_run_a_file() {
+    let file = c"/dev/null";
+    // SAFETY: the stack has room for the error message, and the file's name ends with a NUL.
+    let result = unsafe {
+        Lua::new().exec_raw::<String>((), |state| {
+            mlua::ffi::luaL_dofile(state, file.as_ptr());
+        })
+    };
+    assert_eq!(result.expect("an error message"), "loading files is not supported");
+}

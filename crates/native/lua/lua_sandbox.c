@@ -52,3 +52,11 @@ int luaopen_package(lua_State *L) {
   lua_setfield(L, -2, "loaders");
   return 1;
 }
+
+/* mlua-sys refers to this function without calling it. The linker keeps that reference in an instrumented build, such as
+ * the first one of scripts/build-pgo. */
+int luaL_loadfile(lua_State *L, const char *filename) {
+  (void)filename;
+  lua_pushliteral(L, "loading files is not supported");
+  return LUA_ERRFILE;
+}
