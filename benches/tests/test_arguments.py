@@ -11,6 +11,7 @@ DOCUMENTED = [
     "caching --clients 9 --scale 0.5 --program p --redis r",
     "capacity --megabytes 64 --shapes sessions,tags --program p",
     "compression --cases keys,cpu --data json,random --sizes 300,10000 --scale 0.5 --program p",
+    "container --cases keys,shift --megabytes 256 --share 75 --program p",
     "copy --source q --binary p --megabytes 9 --restricted",
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-cluster --server a=p --server b=q --megabytes 24 --rate 4000 --seed 2",

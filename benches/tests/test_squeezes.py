@@ -4,7 +4,7 @@ import unittest
 from dataclasses import replace
 
 from russet_bench import scenes
-from russet_bench.commands.squeezes import Outcome, play
+from russet_bench.commands.squeezes import Outcome, limit_settings, play
 from russet_bench.launcher import Program
 from russet_bench.scenes import Change, Companion, Load, generate
 
@@ -47,7 +47,8 @@ class SceneTest(unittest.TestCase):
         self.assertEqual(len(list(outcome.faults())), 5)
 
     def test_a_full_cache_stays_within_the_limit_while_its_values_change(self):
-        outcome = play(RUSSET, generate(1), limit=192 << 20, maxmemory=150 << 20)
+        limit = 192 << 20
+        outcome = play(RUSSET, generate(1), limit, maxmemory=150 << 20, settings=limit_settings(limit))
         # A replica applies about 4 MB between two holds. At so small a limit, that alone can take it above 97 %.
         self.assertLess(max(outcome.peak_percents.values()), 100, outcome.peak_percents)
         self.assertEqual(list(replace(outcome, peak_percents={}).faults()), [])

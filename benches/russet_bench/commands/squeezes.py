@@ -106,7 +106,7 @@ def run(args: Namespace) -> None:
         titles.append(f"{case}: {scene}")
         for _ in report.rounds(titles[-1]):
             try:
-                outcome = play(args.program, scene, limit, maxmemory=limit * args.share // 100)
+                outcome = play(args.program, scene, limit, limit * args.share // 100, limit_settings(limit))
             except (BenchError, OSError) as error:
                 faults.append(f"{case}: {error}")
                 continue
@@ -118,9 +118,14 @@ def run(args: Namespace) -> None:
         raise BenchError("\n".join(["some scenes failed", *faults]))
 
 
-def play(program: Program, scene: Scene, limit: int, maxmemory: int) -> Outcome:
+def limit_settings(limit: int) -> list[str]:
+    """Only Russet has this directive."""
+    return ["--process-memory-limit", str(limit)]
+
+
+def play(program: Program, scene: Scene, limit: int, maxmemory: int, settings: Sequence[str]) -> Outcome:
     load = Load(scene)
-    with deploy(program, scene, limit, maxmemory) as nodes, closing(Writer(nodes["master"].port)) as writer:
+    with deploy(program, scene, maxmemory, settings) as nodes, closing(Writer(nodes["master"].port)) as writer:
         master = nodes["master"]
         first_syncs = full_sync_count(nodes.values())
         peaks = Peaks(nodes, limit)
@@ -145,9 +150,9 @@ def play(program: Program, scene: Scene, limit: int, maxmemory: int) -> Outcome:
 
 
 @contextmanager
-def deploy(program: Program, scene: Scene, limit: int, maxmemory: int) -> Iterator[dict[str, Server]]:
+def deploy(program: Program, scene: Scene, maxmemory: int, settings: Sequence[str]) -> Iterator[dict[str, Server]]:
     """Yields the nodes that hold keys, by their names in the report."""
-    directives = [*IMMEDIATE_SYNC, "--process-memory-limit", str(limit), "--maxmemory", str(maxmemory)]
+    directives = [*IMMEDIATE_SYNC, *settings, "--maxmemory", str(maxmemory)]
     directives += ["--maxmemory-policy", scene.policy]
     for companion, directive in DIRECTIVES.items():
         if companion in scene.companions:
