@@ -16,10 +16,10 @@ def fit_keys(peak_of_share):
     """The key count, share and peak of a server that holds 1,000 keys per percent."""
 
     def save_and_sync(_, size):
-        return Trial(1000 * size.share, peak_of_share(size.share))
+        return Trial(1000 * size.share, peak_of_share(size.share), commands_per_second=5000)
 
     with mock.patch.object(container, "save_and_sync", save_and_sync), contextlib.redirect_stderr(io.StringIO()):
-        return list(container.fit_keys(RUSSET, Container(1024, 85)).values())
+        return list(container.fit_keys(RUSSET, Container(1024, 85)).values())[:3]
 
 
 class SearchTest(unittest.TestCase):

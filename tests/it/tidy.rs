@@ -398,6 +398,7 @@ fn documents() -> Vec<(PathBuf, String)> {
     let mut found: Vec<PathBuf> = at_root.iter().map(|name| root.join(name)).collect();
     files(&root.join("docs"), "md", &mut found);
     let beside_code = [
+        "benches/README.md",
         "scripts/README.md",
         "tests/README.md",
         "tests/guest/README.md",

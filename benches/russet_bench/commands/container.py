@@ -22,7 +22,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 
-from .. import BenchError, options, scenes
+from .. import BenchError, options, probes, scenes
 from ..launcher import IMMEDIATE_SYNC, Program, launch
 from ..paced_writer import paced_writes
 from ..report import Metric, Report, Sample, labelled
@@ -74,6 +74,8 @@ class Container:
 class Trial:
     key_count: int
     peak_percent: float
+    # This falls below the given rate if the server or the client cannot keep up.
+    commands_per_second: float
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -110,6 +112,7 @@ def fit_keys(program: Program, container: Container) -> Sample:
         Metric("keys that fit safely", 0, higher_is_better=True): trial.key_count,
         Metric("their maxmemory (%)", 0, higher_is_better=True): container.share,
         Metric("their peak (%)", 1): trial.peak_percent,
+        Metric("achieved commands/s", 0, higher_is_better=True): trial.commands_per_second,
     }
 
 
@@ -136,14 +139,16 @@ def save_and_sync(program: Program, container: Container) -> Trial:
         background.enter_context(
             paced_writes(master, BATCH_SECONDS, lambda: peak_memory.writes(dataset.batch(WRITES_PER_BATCH)))
         )
+        rate = probes.CommandRate(master)
         watch = peak_memory.Watch(master, TIMEOUT_SECONDS)
         watch.save()
         if math.inf in watch.sync(replica).values():
             raise BenchError(f"the full sync of {program.name} did not complete")
+        commands_per_second = rate.read()
         key_count = master.client.integer("DBSIZE")
     if failures:
         raise BenchError(f"cannot read the memory of {program.name}: {failures[0]}")
-    return Trial(key_count, max(peaks.percents.values()))
+    return Trial(key_count, max(peaks.percents.values()), commands_per_second)
 
 
 def measure_shifts(report: Report, programs: list[Program], container: Container) -> None:
@@ -160,6 +165,8 @@ def shift(program: Program, container: Container, settings: list[str]) -> Sample
     outcome = squeezes.play(program, SHIFT, container.limit, container.maxmemory, settings)
     if outcome.job_failures:
         raise BenchError(f"cannot read the memory of {program.name}: {outcome.job_failures[0]}")
+    if outcome.refusals:
+        print(f"{program.name} refused writes, the first with {outcome.refusals[0]}", file=sys.stderr)
     return outcome.sample()
 
 
@@ -168,7 +175,7 @@ def limit_settings(program: Program, container: Container) -> list[str]:
 
 
 def is_russet(program: Program) -> bool:
-    # Only a second build of Russet is no rival.
+    # `--also` adds a second build of Russet, under another name and with `is_rival` unset.
     return program.name == "Russet" or not program.is_rival
 
 

@@ -53,8 +53,8 @@ int luaopen_package(lua_State *L) {
   return 1;
 }
 
-/* mlua-sys refers to this function without calling it. The linker keeps that reference in an instrumented build, such as
- * the first one of scripts/build-pgo. */
+/* `luaL_dofile` of mlua-sys calls this function. Russet never uses that one, but an instrumented build links it, as in
+ * scripts/build-pgo. */
 int luaL_loadfile(lua_State *L, const char *filename) {
   (void)filename;
   lua_pushliteral(L, "loading files is not supported");
