@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use russet::base::rng::Rng;
 
+#[cfg(not(target_arch = "aarch64"))]
 use super::ours;
 use super::squeezes::write;
 use crate::client::Conn;
