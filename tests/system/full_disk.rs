@@ -21,6 +21,8 @@ const SERVERS: Range<u16> = 0..4;
 const SENTINELS: Range<u16> = 4..7;
 /// The timeout keeps a replica in the in-sync set on a busy machine.
 const SYNC_REPLICATION: &str = "sync-replication yes; sync-replication-timeout 20000";
+/// The size of a small state file's complete reserve on a tmpfs.
+const RESERVE_BYTES: u64 = 128 << 10;
 
 #[derive(Clone, Copy)]
 enum Shortage {
@@ -116,7 +118,7 @@ fn masters_of_a_synchronous_sentinel_group_are_replaced_while_all_disks_are_full
 fn a_node_that_starts_on_a_full_disk_uses_the_reserves_of_its_last_run() {
     let Some(mut site) = Site::new(1) else { return };
     site.start(0, "cluster-enabled yes", &[]);
-    site.disk(0).await_file(".nodes.conf.reserve");
+    site.disk(0).await_reserve(".nodes.conf.reserve");
     site.fill(Shortage::Blocks);
     site.lab.restart(0..1);
     site.await_field(0, "loading", "0");
@@ -129,7 +131,8 @@ fn a_cluster_node_reports_a_lost_reserve_and_a_failed_write_until_it_has_space()
     let Some(mut site) = Site::new(1) else { return };
     site.start(0, "cluster-enabled yes; http-port @11", &[]);
     site.lab.call::<()>(0, "CLUSTER ADDSLOTSRANGE 0 16383");
-    site.disk(0).await_file(".nodes.conf.run.reserve");
+    site.disk(0).await_reserve(".nodes.conf.reserve");
+    site.disk(0).await_reserve(".nodes.conf.run.reserve");
     lose_reserves(&site, 0, "CLUSTER SAVECONFIG", "127.0.0.1:@0");
 }
 
@@ -138,7 +141,7 @@ fn a_sentinel_reports_a_lost_reserve_and_a_failed_write_until_it_has_space() {
     let Some(mut site) = Site::new(2) else { return };
     site.start(0, "", &[]);
     site.start_sentinel(1, "http-port @11");
-    site.disk(1).await_file(".node.conf.reserve");
+    site.disk(1).await_reserve(".node.conf.reserve");
     lose_reserves(&site, 1, "SENTINEL FLUSHCONFIG", "sentinel 127.0.0.1:@1");
 }
 
@@ -146,24 +149,26 @@ fn a_sentinel_reports_a_lost_reserve_and_a_failed_write_until_it_has_space() {
 fn lose_reserves(site: &Site, node: u16, save: &str, name: &str) {
     let name = site.lab.words(name).join(" ");
     let disk = site.disk(node);
+    // A write cannot use a reserve that a renewal is resizing, so a single attempt may fail.
+    let await_save = || wait_for(TIMEOUT, || site.try_call(node, save));
     site.fill(Shortage::Blocks);
-    site.lab.call::<()>(node, save);
+    await_save();
     site.await_status(node, "state_file_last_write_status", "ok");
 
     // Another process takes most of the reserved space, unless a renewal is faster.
     wait_until("a reserve stays incomplete", || {
         disk.shrink_reserves(32 << 10);
         site.fill(Shortage::Blocks);
-        site.lab.call::<()>(node, save);
+        await_save();
         site.field(node, "state_file_reserve_status") == "err"
     });
     site.await_status(node, "state_file_reserve_status", "err");
     site.await_warnings(node, &[&format!("{name} cannot reserve disk space")]);
 
-    wait_until("the write fails", || {
+    wait_until("the write fails without a reserve", || {
         disk.shrink_reserves(0);
         site.fill(Shortage::Blocks);
-        site.try_call(node, save).is_err()
+        site.try_call(node, save).is_err() && disk.reserved_bytes() == 0
     });
     site.await_status(node, "state_file_last_write_status", "err");
     site.await_warnings(node, &[&format!("{name} cannot write a state file")]);
@@ -319,8 +324,8 @@ impl SmallDisk {
         fs::read_to_string(self.dir().join(name)).expect(name)
     }
 
-    fn await_file(&self, name: &str) {
-        wait_until(name, || fs::metadata(self.dir().join(name)).is_ok_and(|file| file.len() > 0));
+    fn await_reserve(&self, name: &str) {
+        wait_until(name, || fs::metadata(self.dir().join(name)).is_ok_and(|file| file.len() >= RESERVE_BYTES));
     }
 
     fn fill(&self, shortage: Shortage) {
@@ -335,9 +340,17 @@ impl SmallDisk {
         assert_eq!(error.map(|error| error.kind()), Some(ErrorKind::StorageFull));
     }
 
-    fn shrink_reserves(&self, size: u64) {
+    fn reserves(&self) -> impl Iterator<Item = PathBuf> {
         let paths = fs::read_dir(self.dir()).expect("a directory").map(|entry| entry.expect("an entry").path());
-        for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "reserve")) {
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "reserve"))
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.reserves().filter_map(|path| fs::metadata(path).ok()).map(|file| file.len()).sum()
+    }
+
+    fn shrink_reserves(&self, size: u64) {
+        for path in self.reserves() {
             // The node may have just released the file.
             let Ok(file) = File::options().write(true).open(path) else { continue };
             let old_size = file.metadata().expect("an open file").len();
