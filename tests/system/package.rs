@@ -88,7 +88,11 @@ fn check_installed(root: &Path) {
 fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     let folder = Folder::new("made");
     let script = format!("{ROOT}/scripts/package");
-    let made = run(Command::new("sh").args(["-c", r#"umask 027 && exec "$@""#, "sh", &script, PROGRAM]).arg(&folder.0));
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"umask 027 && exec "$@""#, "sh", &script, PROGRAM]).arg(&folder.0);
+    // At its default level, xz takes most of a minute for the large program of the tests.
+    command.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
+    let made = run(&mut command);
     let [tarball, package] = made.lines().collect::<Vec<_>>()[..] else { panic!("{made}") };
     for entry in run(Command::new("tar").arg("-tvzf").arg(tarball)).lines() {
         assert!(["drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--", "lrwxrwxrwx"].contains(&&entry[..10]), "{entry}");
