@@ -119,6 +119,7 @@ fn a_node_that_starts_on_a_full_disk_uses_the_reserves_of_its_last_run() {
     let Some(mut site) = Site::new(1) else { return };
     site.start(0, "cluster-enabled yes", &[]);
     site.disk(0).await_reserve(".nodes.conf.reserve");
+    site.disk(0).await_reserve(".nodes.conf.run.reserve");
     site.fill(Shortage::Blocks);
     site.lab.restart(0..1);
     site.await_field(0, "loading", "0");
@@ -165,7 +166,7 @@ fn lose_reserves(site: &Site, node: u16, save: &str, name: &str) {
     site.await_status(node, "state_file_reserve_status", "err");
     site.await_warnings(node, &[&format!("{name} cannot reserve disk space")]);
 
-    wait_until("the write fails without a reserve", || {
+    wait_until("the write fails and no reserve is left", || {
         disk.shrink_reserves(0);
         site.fill(Shortage::Blocks);
         site.try_call(node, save).is_err() && disk.reserved_bytes() == 0

@@ -90,7 +90,7 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     let script = format!("{ROOT}/scripts/package");
     let mut command = Command::new("sh");
     command.args(["-c", r#"umask 027 && exec "$@""#, "sh", &script, PROGRAM]).arg(&folder.0);
-    // At its default level, xz takes most of a minute for the large program of the tests.
+    // At its default level, xz takes most of a minute for the large test binary.
     command.env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
     let made = run(&mut command);
     let [tarball, package] = made.lines().collect::<Vec<_>>()[..] else { panic!("{made}") };
