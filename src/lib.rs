@@ -14,9 +14,8 @@
 //! [`cli::main`] runs the whole command line instead. The manual's page `docs/applications/testing.md` shows how a
 //! test starts its own server.
 //!
-//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Hidden or not,
-//! the paths under `russet::` keep working in later releases, which `scripts/check-api` enforces. The `russet-*` crates
-//! make no such promise.
+//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Among
+//! the paths under `russet::`, only those that the manual shows keep working in later releases.
 #![forbid(unsafe_code)]
 
 pub mod cli;

@@ -1,1 +1,0 @@
-"""The check of the public API, which `scripts/check-api` runs."""
