@@ -185,7 +185,7 @@ directives! {
         /// Syslog facility.
         "syslog-facility" => syslog_facility: SyslogFacility = SyslogFacility::Local0, IMMUTABLE;
         /// Keep keys, values and arguments out of the log.
-        "hide-user-data-from-log" => hide_user_data_from_log: bool = false, MODIFIABLE;
+        "hide-user-data-from-log" => hide_user_data_from_log: bool = true, MODIFIABLE;
         /// Log a report when the server crashes.
         "crash-log-enabled" => crash_log_enabled: bool = true, MODIFIABLE;
         /// Test memory when the server crashes.
