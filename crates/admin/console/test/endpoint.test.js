@@ -202,6 +202,22 @@ test("http-console, protected mode and local privileges apply to remote browsers
   await assert.rejects(logIn(await startNode({ port: 0, unixsocket: "socket" })), /requires a user with a password/);
 });
 
+test("a remote scrape needs the credentials that INFO needs, unless that is waived", async () => {
+  const node = await startNode({ "protected-mode": "no" });
+  await node.cli("ACL SETUSER monitor on >secret +info");
+  await expect(node.fetch("/metrics", REMOTE), 200);
+  await node.cli("ACL SETUSER default -info");
+  await eventually(() => expect(node.fetch("/metrics", REMOTE), 401));
+  await expect(node.fetch("/metrics", { ...REMOTE, auth: "monitor:secret" }), 200);
+
+  const closed = await startNode({ requirepass: "secret" });
+  await expect(closed.fetch("/metrics", REMOTE), 401);
+  await expect(closed.fetch("/metrics", { ...REMOTE, auth: "default:secret" }), 200);
+  await expect(closed.fetch("/metrics"), 200);
+  const waived = await startNode({ requirepass: "secret", "http-metrics-auth": "no" });
+  await expect(waived.fetch("/metrics", REMOTE), 200);
+});
+
 test("sessions end with their password, and failed logins are logged and limited", async () => {
   const node = await startNode({ requirepass: "secret", "http-metrics-auth": "yes" });
   for (const revocation of ["SETUSER ann off", "SETUSER ann resetpass >new", "DELUSER ann"]) {

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use hyper::header::HeaderMap;
 
 use super::message::{Refusal, Result, header};
-use crate::config::{ProtectedFrom, TlsAuthClients};
+use crate::config::{MetricsAuth, ProtectedFrom, TlsAuthClients};
 use crate::server::Server;
 
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "via"];
@@ -47,7 +47,7 @@ pub(super) struct Policy {
     /// Whether the console requires a user with a password. It does if clients can connect only over a Unix socket,
     /// because the HTTP port would otherwise bypass that socket's file permissions.
     pub(super) requires_password: bool,
-    pub(super) metrics_auth: bool,
+    pub(super) metrics_auth: MetricsAuth,
     pub(super) is_https: bool,
     pub(super) tls_cluster: bool,
     pub(super) is_bus_authenticated: bool,

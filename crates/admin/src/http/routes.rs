@@ -12,7 +12,9 @@ use super::access::{Caller, check_origin, forbid};
 use super::message::{Refusal, Request, Response, Result, TEXT, authorization, content};
 use super::state::{Permission, State};
 use super::{Shared, console, lock, prometheus};
+use crate::acl::DEFAULT_USER;
 use crate::base::log;
+use crate::config::MetricsAuth;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the event loop may be blocked before each probe fails.
@@ -69,7 +71,7 @@ async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result
         "/readyz" => probe(&state, READY_BLOCKED_MAX, state.unready_cause),
         "/metrics" => {
             state.policy.admit_scrape(caller, headers)?;
-            if state.policy.metrics_auth {
+            if scraper_needs_credentials(&state, caller) {
                 check_origin(headers)?;
                 authenticate_scraper(shared, &state, caller, headers)?;
             }
@@ -96,6 +98,18 @@ fn probe(state: &State, blocked_max: Duration, failure: Option<&str>) -> Result<
     match (state.blocked_for() > blocked_max).then_some("the event loop is blocked").or(failure) {
         Some(cause) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, cause)),
         None => Ok(content(TEXT, "ok\n".into())),
+    }
+}
+
+fn scraper_needs_credentials(state: &State, caller: Caller) -> bool {
+    match state.policy.metrics_auth {
+        MetricsAuth::No => false,
+        MetricsAuth::Yes => true,
+        MetricsAuth::Remote if caller.is_local() => false,
+        MetricsAuth::Remote => {
+            let anonymous = state.authenticate(DEFAULT_USER, b"");
+            !anonymous.is_some_and(|user| state.permits(user, Permission::Info))
+        }
     }
 }
 

@@ -62,6 +62,8 @@ choices! {
     SlotStats { No = "no", Yes = "yes", Cpu = "cpu", Net = "net", Mem = "mem" }
     /// Which connections may use a dangerous command or directive: none, all, or local ones.
     ProtectedFrom { No = "no", Yes = "yes", Local = "local" }
+    /// Which scrapes of /metrics need credentials: none, all, or those from other machines if INFO needs them too.
+    MetricsAuth { No = "no", Yes = "yes", Remote = "remote" }
     /// The format of log lines.
     LogFormat { Legacy = "legacy", Logfmt = "logfmt", Json = "json" }
     /// The format of log timestamps.

@@ -160,8 +160,8 @@ directives! {
         "http-console" => http_console: ProtectedFrom = ProtectedFrom::Local, MODIFIABLE;
         /// Host names for the console's URL besides localhost and IP addresses, as one space-separated string.
         "http-allowed-hosts" => http_allowed_hosts: Text = Text::default(), MODIFIABLE;
-        /// Require basic authentication for /metrics, as an ACL user who may run INFO.
-        "http-metrics-auth" => http_metrics_auth: bool = false, MODIFIABLE;
+        /// Require a user who may run INFO for /metrics. With remote, only from other machines, and if INFO needs a login.
+        "http-metrics-auth" => http_metrics_auth: MetricsAuth = MetricsAuth::Remote, MODIFIABLE;
     }
     section "General" {
         /// Run as a daemon.
