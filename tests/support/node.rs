@@ -77,7 +77,7 @@ impl Host for TestHost {
         disk::read_all(&self.disk, path)
     }
 
-    fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
+    fn replace_file(&mut self, path: &Path, content: &[u8], _: russet::base::host::Readers) -> io::Result<()> {
         file_trace::record("replace", (path, content));
         interceptor::admit("replace", path)?;
         uncounted::uncounted(|| self.disk.put(path, content));

@@ -42,6 +42,8 @@ impl Server {
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
                 .args(["--dir", &dir.display().to_string()])
                 .args(io_threads_option(program))
+                // A cluster node with an unauthenticated bus starts only on loopback.
+                .args(if options.contains(&"--cluster-enabled") { &["--bind", "127.0.0.1"][..] } else { &[] })
                 .args(options.iter().map(|word| match *word {
                     "{free_port}" => free_port().to_string(),
                     _ => word.replace("{port}", &port.to_string()),

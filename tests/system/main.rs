@@ -30,6 +30,7 @@ mod relative_dir;
 mod replay;
 mod replication;
 mod roles;
+mod safe_defaults;
 mod sentinel;
 #[cfg(target_os = "linux")]
 mod shared_faults;

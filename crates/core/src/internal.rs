@@ -13,7 +13,7 @@ pub use crate::config::built_in::ALL_MODULES;
 pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes};
 pub use crate::config::protected_mode::disable_protected_mode_by_default;
 pub use crate::config::rewrite_plan::{Changes as ConfigChanges, RewritePlan, SentinelSettings};
-pub use crate::config::source_lines::{LineSource, SourceLine, read_source_lines};
+pub use crate::config::source_lines::{LineSource, SourceLine, config_of, read_source_lines, readers_of_config};
 pub use crate::config::table::Settings;
 use crate::config::{file, rewrite};
 pub use crate::resp::output::spill::{

@@ -14,5 +14,5 @@ use russet_admin::http;
 use russet_core::{base, config, resp, storage};
 use russet_data::keyspace;
 use russet_node::{commands, node};
-use russet_protocols::{cluster, replication};
+use russet_protocols::{cluster, replication, sentinel};
 use russet_server::{acl, dispatch, prelude, server, service, time_share};

@@ -162,6 +162,16 @@ pub mod config_rewrite {
     pub use crate::server::config_rewrite::{ConfigSource, new_content, note_assigned, note_saved, set_source};
 }
 
+/// The rules against admitting clients without a password by accident.
+pub mod exposure {
+    pub use crate::server::exposure::*;
+}
+
+/// The checks of commands that change what the next start reads.
+pub mod next_start {
+    pub use crate::server::next_start::*;
+}
+
 pub mod audit {
     pub use crate::server::audit::commands::is_audited;
     pub use crate::server::audit::denial::{SORT_BY_DENIED, SORT_GET_DENIED};

@@ -79,22 +79,12 @@ fn a_blocked_node_answers_pings_on_authenticated_links() {
 }
 
 #[test]
-fn contradictory_directives_are_refused_and_an_open_bus_is_logged() {
-    let warns = |node: &Server| {
-        let (_, dir): (String, String) = ask(node, "CONFIG GET dir").expect("a directory");
-        std::fs::read_to_string(format!("{dir}/log")).expect("a log").contains("cluster bus is not authenticated")
-    };
-    let with_password = ["--logfile", "log", "--user", "admin", "on", ">password"];
-    let open = start(RUSSET, &with_password);
-    for setting in ["require-auth yes", "port-protected-mode yes", "secret short"] {
+fn contradictory_directives_are_refused() {
+    let open = start(RUSSET, &[]);
+    for setting in ["require-auth yes", "secret short"] {
         assert!(ask::<()>(&open, &format!("CONFIG SET cluster-bus-{setting}")).is_err(), "{setting}");
     }
-    let closed =
-        start(RUSSET, &[&with_password[..], &REQUIRED, &["--cluster-bus-port-protected-mode", "yes"]].concat());
-    for setting in ["require-auth no", "secret "] {
-        assert!(ask::<()>(&closed, &format!("CONFIG SET cluster-bus-{setting}")).is_err(), "{setting}");
-    }
-    assert!(warns(&open) && !warns(&closed));
+    assert!(ask::<()>(&start(RUSSET, &REQUIRED), "CONFIG SET cluster-bus-secret ").is_err());
 }
 
 fn start(program: &str, options: &[&str]) -> Server {

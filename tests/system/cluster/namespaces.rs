@@ -122,6 +122,7 @@ impl Net {
                 &BUS_PORT.to_string(),
             ])
             .args(["--cluster-enabled", "yes", "--cluster-node-timeout", &timeout, "--protected-mode", "no"])
+            .args(["--cluster-bus-secret", "the-secret-of-this-test", "--cluster-bus-require-auth", "yes"])
             .args(["--cluster-announce-hostname", &format!("node{index}.test"), "--save", "", "--appendonly", "yes"])
             .args(["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes", "--logfile", "log", "--dir"])
             .arg(&node.dir)

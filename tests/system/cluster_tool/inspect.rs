@@ -125,9 +125,9 @@ fn a_loading_server_is_live_but_not_ready() {
 fn check_config_finds_what_would_stop_a_server_and_writes_nothing() {
     let lab = Lab::new();
     for (content, options, code, text) in [
-        ("logfile log\nappendonly yes\ncluster-enabled yes\nrequirepass a", "", 0, "without masterauth"),
-        ("cluster-enabled yes\nuser default on >a +@all", "", 0, "without masterauth"),
-        ("cluster-enabled yes\nuser default off", "", 0, "without masterauth"),
+        ("bind ::1\nlogfile log\nappendonly yes\ncluster-enabled yes\nrequirepass a", "", 0, "without masterauth"),
+        ("bind ::1\ncluster-enabled yes\nuser default on >a +@all", "", 0, "without masterauth"),
+        ("bind ::1\ncluster-enabled yes\nuser default off", "", 0, "without masterauth"),
         ("port 1\nmaxmemory much", "", 1, "line 2"),
         ("user a on +nosuch", "", 1, "user declaration"),
         ("aclfile missing.acl", "", 1, "missing.acl"),

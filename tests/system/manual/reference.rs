@@ -108,7 +108,7 @@ fn one_notice_names_the_ignored_directives() {
     let notices = no_effect_lines("--lookahead 4 --activerehashing no --dynamic-hz yes --hz 20");
     assert_eq!(notices.len(), 1, "{notices:?}");
     assert!(notices[0].ends_with(": activerehashing, lookahead"), "{notices:?}");
-    assert_eq!(no_effect_lines("--cluster-enabled yes --shutdown-on-sigterm safe"), [""; 0]);
+    assert_eq!(no_effect_lines("--bind 127.0.0.1 --cluster-enabled yes --shutdown-on-sigterm safe"), [""; 0]);
 }
 
 fn no_effect_lines(options: &str) -> Vec<String> {

@@ -28,6 +28,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    super::apply_default_protected_mode();
     let role = if arguments.sentinel { Role::Sentinel } else { Role::Server };
     let (loaded, entered) = config_file::load_with_dirs(Some(&arguments.file), b"", role)?;
     let config = &loaded.config;

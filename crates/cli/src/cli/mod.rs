@@ -86,7 +86,8 @@ Examples:
   russet                                    Listen on port 6379
   russet /etc/redis/redis.conf              Load a configuration file
   russet --port 7777 --maxmemory 700mb      Set directives as options
-  russet --port 7000 --cluster-enabled yes  Start a cluster node
+  russet --bind 127.0.0.1 --cluster-enabled yes
+                                            Start a cluster node on loopback
   echo 'maxmemory 128mb' | russet -         Read directives from standard input
 ";
 
@@ -139,13 +140,18 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
         output::note(&format!("error: a URL needs a subcommand, as in `russet cli URL`{}", tip.trim_end()));
         return ExitCode::FAILURE;
     }
-    // Tools keep the compiled default, from which `russet cluster local` derives its loopback address.
-    if std::env::var_os("RUSSET_DEFAULT_PROTECTED_MODE").is_some_and(|value| value == "no") {
-        disable_protected_mode_by_default();
-    }
+    apply_default_protected_mode();
     let (role, arguments) = role_of(&name, &arguments[1..]);
     let tip = words.first().and_then(|word| subcommands::suggestion(word)).unwrap_or_default();
     start::run(&called, &arguments, role, &format!("{USAGE}{tip}"))
+}
+
+/// Applies the waiver of the drop-in image, for a server and for `check-config`. The other tools keep the compiled
+/// default, from which `russet cluster local` derives its loopback address.
+fn apply_default_protected_mode() {
+    if std::env::var_os("RUSSET_DEFAULT_PROTECTED_MODE").is_some_and(|value| value == "no") {
+        disable_protected_mode_by_default();
+    }
 }
 
 /// Returns the role, which the program's name or `--sentinel` selects, and the remaining arguments. If `--sentinel` is

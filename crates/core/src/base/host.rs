@@ -47,6 +47,15 @@ impl Slack {
     }
 }
 
+/// Who may read a file once its content has been replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readers {
+    /// The file keeps its mode.
+    Unchanged,
+    /// The content holds a secret, so other users lose their access.
+    OwnerAndGroup,
+}
+
 /// The operating system services available to a node.
 pub trait Host {
     /// The content of a file.
@@ -66,7 +75,7 @@ pub trait Host {
     ///
     /// # Errors
     /// Any I/O error; the old content is still there.
-    fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()>;
+    fn replace_file(&mut self, path: &Path, content: &[u8], readers: Readers) -> io::Result<()>;
 
     /// Applies the values that the changed `directives` have in `config` to sockets, resource limits and process
     /// properties.

@@ -11,6 +11,8 @@ use crate::base::text::{with_line_feeds, without_mark};
 use super::choice::not_one_of;
 use super::directive::Directive;
 use super::modules::{self, BuiltInModule};
+use super::protected_mode;
+use super::rewrite::SIGNATURE;
 use super::setting::{Origin, Shape};
 use super::table::{Config, DIRECTIVES};
 use super::words::{quote, split_words};
@@ -86,6 +88,9 @@ pub struct Loaded {
     /// The names of skipped directives and module arguments, which configure features that this server lacks. Their
     /// values are not kept.
     pub skipped: Vec<String>,
+    /// Whether the operator has turned `protected-mode` off. Neither a sentinel's default counts, nor a line below the
+    /// signature of a rewrite, because Redis and Russet 0.9.0 write that default there unasked.
+    pub waives_protected_mode: bool,
 }
 
 /// Why a configuration was refused.
@@ -167,6 +172,7 @@ pub(crate) fn load_with_overrides(
         files_left: FILES_MAX,
         files,
     };
+    loader.loaded.waives_protected_mode = !protected_mode::is_default();
     if role == Role::Sentinel {
         // Clients expect sentinels on this port, and a sentinel must be reachable from other machines.
         loader.loaded.config.port = SENTINEL_PORT;
@@ -195,8 +201,9 @@ pub(crate) fn load_with_overrides(
     loader.read_lines(&text, 0)?;
     let mut loaded = loader.loaded;
     loaded.config.settle();
+    loaded.waives_protected_mode &= !loaded.config.protected_mode;
     loaded.left_out = reset_unsupported(&mut loaded.config);
-    loaded.config.check_bus().map_err(|reason| LoadError::Whole(reason.to_owned()))?;
+    loaded.config.check_bus_secrets().map_err(|reason| LoadError::Whole(reason.to_owned()))?;
     loaded.config.check_databases().map_err(LoadError::Whole)?;
     if loaded.config.cluster_enabled && !loaded.config.replicaof.host.is_empty() {
         return Err(LoadError::Whole("replicaof directive not allowed in cluster mode".to_owned()));
@@ -322,8 +329,10 @@ impl Loader<'_> {
     }
 
     fn read_lines(&mut self, text: &[u8], depth: usize) -> Result<(), LoadError> {
+        let operator_line_count = lines_before_signature(text);
         for (place, line) in text.split(|byte| *byte == b'\n').enumerate() {
-            self.is_past_main_file |= depth == 0 && place >= self.main_line_count;
+            let is_invocation = depth == 0 && place >= self.main_line_count;
+            self.is_past_main_file |= is_invocation;
             let line = line.trim_ascii();
             if line.starts_with(b"#") && line.contains(&b'\r') {
                 self.loaded.skipped.push(format!("everything after the CR in the comment on line {}", place + 1));
@@ -334,6 +343,9 @@ impl Loader<'_> {
             let number = (self.has_file || depth > 0).then_some(place + 1);
             let entry = Entry { number, text: line.to_vec(), words: Vec::new() };
             let words = split_words(line).map_err(|_| entry.error("Unbalanced quotes in configuration line"))?;
+            if place < operator_line_count || is_invocation {
+                self.note_waiver(&words);
+            }
             if !words.is_empty() {
                 self.read_entry(Entry { words, ..entry }, depth)?;
             }
@@ -342,10 +354,23 @@ impl Loader<'_> {
     }
 
     fn read_toml(&mut self, content: &[u8]) -> Result<(), LoadError> {
+        let operator_line_count = lines_before_signature(content);
         for entry in super::toml::parse(content)? {
+            if entry.number.is_some_and(|number| number <= operator_line_count) {
+                self.note_waiver(&entry.words);
+            }
             self.read_entry(entry, 0)?;
         }
         Ok(())
+    }
+
+    /// Call this for each line that the operator has written.
+    fn note_waiver(&mut self, words: &[Vec<u8>]) {
+        if let [name, value] = words
+            && name.eq_ignore_ascii_case(b"protected-mode")
+        {
+            self.loaded.waives_protected_mode = value.eq_ignore_ascii_case(b"no");
+        }
     }
 
     fn read_entry(&mut self, mut entry: Entry, depth: usize) -> Result<(), LoadError> {
@@ -456,6 +481,11 @@ impl Loader<'_> {
         self.loaded.users.push(entry);
         Ok(())
     }
+}
+
+/// The number of lines before those that a rewrite has appended.
+fn lines_before_signature(text: &[u8]) -> usize {
+    text.split(|byte| *byte == b'\n').take_while(|line| line.trim_ascii() != SIGNATURE).count()
 }
 
 /// The files that the argument of `include` names.

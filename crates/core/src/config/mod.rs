@@ -4,6 +4,7 @@
 //! configuration, `commands/config` reads and changes it, and all modules read its fields.
 
 pub(crate) mod built_in;
+mod bus;
 mod choice;
 mod databases;
 mod directive;
@@ -26,6 +27,8 @@ mod timeseries;
 pub mod toml;
 pub mod words;
 
+use std::net::IpAddr;
+
 pub use choice::*;
 pub use databases::Databases;
 pub use directive::{Directive, Flags};
@@ -37,9 +40,6 @@ pub use table::{Config, DIRECTIVES};
 
 /// The default of `active-defrag-ignore-bytes`.
 pub const DEFRAG_IGNORE_BYTES_DEFAULT: u64 = 100 << 20;
-
-/// The minimum length of the cluster bus secret. A shorter secret could be brute-forced from one recorded handshake.
-const BUS_SECRET_BYTES_MIN: usize = 16;
 
 impl Config {
     /// Clamps out-of-range values to the supported range, for the directives whose values Redis also clamps silently.
@@ -54,31 +54,14 @@ impl Config {
         if self.priority_subnets.is_empty() { 0 } else { self.maxclients_reserved as usize }
     }
 
-    /// The port of the cluster bus.
-    pub fn bus_port(&self) -> u16 {
-        let client_port = if self.tls_cluster { self.tls_port } else { self.port };
-        if self.cluster_port != 0 { self.cluster_port } else { client_port.saturating_add(10_000) }
-    }
-
-    /// Whether every peer on the cluster bus must present a certificate or prove that it knows `cluster-bus-secret`.
-    pub fn is_bus_authenticated(&self) -> bool {
-        self.tls_cluster || self.cluster_bus_require_auth
-    }
-
-    /// Checks that the directives which protect the bus are consistent, at start-up and in CONFIG SET.
-    fn check_bus(&self) -> Result<(), &'static str> {
-        let needs_secret = self.cluster_bus_require_auth || !self.cluster_bus_previous_secret.is_empty();
-        if needs_secret && self.cluster_bus_secret.is_empty() {
-            return Err("cluster-bus-require-auth and cluster-bus-previous-secret require cluster-bus-secret");
-        }
-        let secrets = [&self.cluster_bus_secret, &self.cluster_bus_previous_secret];
-        if secrets.iter().any(|secret| (1..BUS_SECRET_BYTES_MIN).contains(&secret.len())) {
-            return Err("a cluster bus secret must be at least 16 bytes long; ACL GENPASS generates one");
-        }
-        if self.cluster_enabled && self.cluster_bus_port_protected_mode && !self.is_bus_authenticated() {
-            return Err("cluster-bus-port-protected-mode requires tls-cluster or cluster-bus-require-auth");
-        }
-        Ok(())
+    /// Whether `bind` names an address that other machines may reach. A host name counts, unless it is `localhost`.
+    pub fn binds_beyond_loopback(&self) -> bool {
+        self.bind.0.iter().any(|address| {
+            let address = address.display();
+            // A leading `-` marks an address as optional.
+            let host = address.strip_prefix('-').unwrap_or(&address);
+            host != "localhost" && !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        })
     }
 
     /// Asserts that every field holds a value that its directive accepts.

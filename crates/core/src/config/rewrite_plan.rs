@@ -28,8 +28,6 @@ const EMPTY: &[u8] = b"\"\"";
 #[derive(Default)]
 pub struct RewritePlan {
     actions: BTreeMap<&'static str, Action>,
-    /// The value of `requirepass` at the next start, if it follows an included file.
-    pub included_password: Option<Vec<u8>>,
     /// Whether the key `sentinel` of a TOML file must come after the key `include`.
     pub(super) moves_sentinel_key: bool,
 }
@@ -80,9 +78,6 @@ impl RewritePlan {
             }
             let directive_lines = DirectiveLines { directive, lines };
             let own_keys = directive_lines.own_keys(changes, extent);
-            if directive.name() == "requirepass" && own_keys.is_empty() {
-                plan.included_password = Some(evaluate(directive, lines.iter().copied()).requirepass.to_vec());
-            }
             plan.actions.insert(directive.name(), directive_lines.action(&own_keys, changes.running, extent));
         }
         plan
@@ -104,6 +99,16 @@ impl RewritePlan {
             Some(action) => self.actions.insert("dir", action),
             None => self.actions.remove("dir"),
         };
+    }
+
+    /// Leaves the main file's lines of this directive as they are, and adds none.
+    pub fn keep(&mut self, name: &'static str) {
+        self.actions.insert(name, Action::Keep);
+    }
+
+    /// Removes the main file's lines of this directive.
+    pub fn remove(&mut self, name: &'static str) {
+        self.actions.insert(name, Action::Write { include_count: 0, lines: Vec::new() });
     }
 
     /// Applies the rule to `wanted`, the `sentinel` lines that express a sentinel's state without any included file.

@@ -63,7 +63,7 @@ pub fn set(
         }
     }
     candidate.settle();
-    candidate.check_bus().map_err(|reason| failed(pairs.first().map_or(b"", |(name, _)| name), reason))?;
+    candidate.check_bus_secrets().map_err(|reason| failed(pairs.first().map_or(b"", |(name, _)| name), reason))?;
     candidate.check_databases().map_err(|reason| failed(b"maxmemory-exempt-databases", &reason))?;
     let before = std::mem::replace(config, candidate);
     let is_changed =

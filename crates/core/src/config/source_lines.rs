@@ -3,9 +3,10 @@
 //!
 //! Unlike the loader, this skips whatever is invalid or unreadable: it also runs on files that would not start.
 
-use super::file::{ConfigFiles, DEPTH_MAX, FILES_MAX, Sources, included_paths, is_toml, text_of};
-use super::modules;
+use super::file::{ConfigFiles, DEPTH_MAX, FILES_MAX, Sources, included_paths, is_toml, text_of, words_of};
 use super::words::split_words;
+use super::{Config, Directive, Flags, Origin, modules};
+use crate::base::host::Readers;
 
 /// A line of the configuration.
 pub struct SourceLine {
@@ -60,6 +61,35 @@ pub fn read_source_lines(sources: Sources<'_>, files: &mut dyn ConfigFiles) -> V
         }
     }
     reader.lines
+}
+
+/// The configuration that these lines give, for the directives whose last line decides. Invalid lines are skipped.
+pub fn config_of(lines: &[SourceLine]) -> Config {
+    let mut config = Config::default();
+    for line in lines {
+        let Some(directive) = Directive::find(&line.name) else { continue };
+        let Ok(words) = words_of(directive, &line.arguments) else { continue };
+        _ = directive.read(&mut config, &words, Origin::FirstLine);
+    }
+    config
+}
+
+/// Who may read a configuration file with this content.
+pub fn readers_of_config(path: &[u8], content: &[u8]) -> Readers {
+    let has_secret = parse_lines(path, content).iter().any(|words| is_secret(words));
+    if has_secret { Readers::OwnerAndGroup } else { Readers::Unchanged }
+}
+
+/// Whether a line holds a password, the hash of one, or another secret.
+fn is_secret(words: &[Vec<u8>]) -> bool {
+    let [name, first, rest @ ..] = words else { return false };
+    match name.to_ascii_lowercase().as_slice() {
+        b"user" => rest.iter().any(|rule| matches!(rule.first(), Some(b'>' | b'#'))),
+        b"sentinel" => first.eq_ignore_ascii_case(b"auth-pass") || first.eq_ignore_ascii_case(b"sentinel-pass"),
+        // Whoever knows the new name of a command can run it.
+        b"rename-command" => rest.iter().any(|new_name| !new_name.is_empty()),
+        name => !first.is_empty() && Directive::find(name).is_some_and(|it| it.flags.contains(Flags::SENSITIVE)),
+    }
 }
 
 struct Reader<'a> {

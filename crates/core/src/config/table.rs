@@ -558,8 +558,8 @@ directives! {
         "cluster-preferred-endpoint-type" => cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip, MODIFIABLE;
         /// Seconds for which a node removed by CLUSTER FORGET cannot be re-added by gossip.
         "cluster-blacklist-ttl" => cluster_blacklist_ttl: i64 = 60, MODIFIABLE, int(i64::MIN, LONG_MAX);
-        /// Refuse to run a cluster node whose bus has neither tls-cluster nor cluster-bus-require-auth.
-        "cluster-bus-port-protected-mode" => cluster_bus_port_protected_mode: bool = false, MODIFIABLE;
+        /// Refuse to run a cluster node that binds beyond loopback without tls-cluster or cluster-bus-require-auth.
+        "cluster-bus-port-protected-mode" => cluster_bus_port_protected_mode: bool = true, MODIFIABLE;
         /// Authenticate and encrypt bus links to nodes that share this secret of at least 16 bytes.
         "cluster-bus-secret" => cluster_bus_secret: Text = Text::default(), SENSITIVE;
         /// A second valid bus secret, for rotation.

@@ -4,15 +4,14 @@
 use std::path::Path;
 
 use crate::prelude::*;
-use russet_server::internal::{check_user, external_users, load_acl_file, role_text};
+use russet_server::internal::{check_user, external_users, load_acl_file, next_start, role_text};
 
 use crate::acl::selector::Selector;
-use crate::acl::{self, Acl, DEFAULT_USER, User, catalog, file};
-use crate::base::host::Host;
+use crate::acl::{self, DEFAULT_USER, User, catalog, file};
+use crate::base::host::Readers;
 use crate::base::number::format_f64;
 use crate::base::shown::shown;
 use crate::base::{disk, log, sha};
-use crate::config::Config;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context, permission};
 use crate::spec::*;
@@ -374,7 +373,12 @@ const ACL_LOAD: Command = Command {
 };
 fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     let path = acl_file(cx.server)?;
-    load_file(cx.server, &path).map_err(CommandError::err)?;
+    let content = cx.server.host.read_file(Path::new(&path));
+    let content = content.map_err(|error| CommandError::err(file::unreadable(&path, &error)))?;
+    next_start::check_acl_file(cx.server, &content).map_err(CommandError::err)?;
+    let new = permission::new_channels(&cx.server.config);
+    load_acl_file(&mut cx.server.acl, &path, &content, new).map_err(CommandError::err)?;
+    next_start::note_files_changed(cx.server);
     let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
@@ -390,28 +394,6 @@ fn acl_file(server: &Server) -> Result<String, CommandError> {
         ));
     }
     Ok(server.config.aclfile.display().into_owned())
-}
-
-/// The users of an ACL file.
-///
-/// # Errors
-/// Every problem found in the file.
-pub fn users_of_file(acl: &Acl, host: &mut dyn Host, config: &Config, path: &str) -> Result<Vec<User>, String> {
-    file::parse(acl, path, &read_file(host, path)?, permission::new_channels(config))
-}
-
-/// Replaces all roles and users with those of an ACL file.
-///
-/// # Errors
-/// Every problem found in the file.
-pub fn load_file(server: &mut Server, path: &str) -> Result<(), String> {
-    let content = read_file(&mut *server.host, path)?;
-    load_acl_file(&mut server.acl, path, &content, permission::new_channels(&server.config))
-}
-
-fn read_file(host: &mut dyn Host, path: &str) -> Result<Vec<u8>, String> {
-    let content = host.read_file(Path::new(path));
-    content.map_err(|error| format!("Error loading ACLs, opening file '{path}': {}", disk::reason(&error)))
 }
 
 const ACL_LOG: Command = Command {
@@ -486,12 +468,16 @@ const ACL_SAVE: Command = Command {
 fn acl_save(cx: &mut ServerContext<'_>) -> CommandResult {
     let path = acl_file(cx.server)?;
     let content = file::write(&cx.server.acl);
-    if let Err(error) = cx.server.host.replace_file(Path::new(&path), &content) {
+    next_start::check_acl_file(cx.server, &content).map_err(CommandError::err)?;
+    let has_passwords = cx.server.acl.users().any(|user| !user.passwords.is_empty());
+    let readers = if has_passwords { Readers::OwnerAndGroup } else { Readers::Unchanged };
+    if let Err(error) = cx.server.host.replace_file(Path::new(&path), &content, readers) {
         log::warning(&format!("Writing the ACL file {path} failed: {}", disk::reason(&error)));
         return Err(CommandError::err(
             "There was an error trying to save the ACLs. Please check the server logs for more information",
         ));
     }
+    next_start::note_files_changed(cx.server);
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -519,6 +505,7 @@ fn acl_setuser(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let new = permission::new_channels(&cx.server.config);
     let user = cx.server.acl.edited(name, &cx.argv[3..], new).map_err(|error| CommandError::err(error.text()))?;
+    next_start::check_user(cx.server, &user).map_err(CommandError::err)?;
     external_users::note_changes(cx.server, "user", &[&user.name]);
     cx.server.acl.put(user);
     let is_lost = permission::follow_users(cx.server, Some(cx.client));

@@ -40,8 +40,9 @@ pub mod zset;
 
 use russet_data::internal::cache_stats::set_inspecting;
 
+use crate::config::file::Role;
 use crate::keyspace::Notify;
-use crate::server::{Command, CommandResult, DataContext};
+use crate::server::{Command, CommandResult, CommandTable, DataContext};
 
 /// Every command of the server, by family.
 pub const FAMILIES: &[&[Command]] = &[
@@ -107,6 +108,15 @@ const SHARED_WITH_SENTINELS: [&str; 12] = [
     "subscribe",
     "unsubscribe",
 ];
+
+/// The command table of a server or a sentinel, before any command is renamed.
+pub fn table_of(role: Role) -> CommandTable {
+    match role {
+        Role::Server => CommandTable::new(FAMILIES),
+        // A sentinel has no keys, so it omits CLIENT NO-TOUCH.
+        Role::Sentinel => CommandTable::without("client|no-touch", of_sentinel()),
+    }
+}
 
 /// Every command of a sentinel.
 pub fn of_sentinel() -> impl Iterator<Item = &'static Command> {

@@ -1,5 +1,7 @@
 //! Sentinel-only commands, and commands that behave differently on a sentinel.
 
+use russet_server::internal::next_start;
+
 use crate::base::glob::{Case, is_match};
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::{Directive, Origin};
@@ -333,6 +335,7 @@ fn config_set(cx: &mut ServerContext<'_>, words: &[&[u8]]) -> CommandResult {
                 ConfigRefusal::BadValue => format!("Invalid value '{value}' to SENTINEL CONFIG SET '{name}'"),
             })
         })?;
+        check_password(cx, name, value)?;
         pairs.push((name, value));
     }
     if let Some(level) = level {
@@ -349,6 +352,15 @@ fn config_set(cx: &mut ServerContext<'_>, words: &[&[u8]]) -> CommandResult {
     check_saved(cx)?;
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Refuses to give a password to a sentinel that obeys anyone.
+fn check_password(cx: &mut ServerContext<'_>, option: &str, value: &str) -> Result<(), CommandError> {
+    let is_password = option.eq_ignore_ascii_case("auth-pass") || option.eq_ignore_ascii_case("sentinel-pass");
+    if is_password && !value.is_empty() {
+        next_start::check_sentinel_password(cx.server).map_err(CommandError::err)?;
+    }
+    Ok(())
 }
 
 fn log_level() -> &'static Directive {
@@ -641,6 +653,7 @@ fn set_option(cx: &mut ServerContext<'_>, name: &str, words: &[&[u8]]) -> Result
     let words = words[1..].iter().map(|word| text(word)).collect::<Result<Vec<&str>, _>>()?;
     let set = match words[..] {
         [value] if !option.eq_ignore_ascii_case("rename-command") => {
+            check_password(cx, option, value)?;
             let set = sentinel(cx)?.check_option(option);
             if let (Ok(()), Some(refusal)) = (set, refuse_script(&mut *cx.server.host, option, value)) {
                 return Err(CommandError::err(refusal));

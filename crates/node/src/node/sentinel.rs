@@ -5,8 +5,9 @@ use crate::base::link::LinkId;
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 use crate::commands;
+use crate::config::file::Role;
 use crate::sentinel::{ScriptEnd, Sentinel, Settings};
-use crate::server::{CommandTable, permission};
+use crate::server::permission;
 use crate::service::sentinel::{apply_outputs, refuse_script};
 
 use super::{LinkAddresses, Node};
@@ -31,8 +32,7 @@ impl Node {
         let sentinel = Sentinel::restore(lines, settings, server.now, seed)?;
         log::notice(&format!("Sentinel ID is {}", sentinel.id()));
         server.sentinel = Some(Box::new(sentinel));
-        // A sentinel has no keys, so it omits CLIENT NO-TOUCH.
-        server.commands = CommandTable::without("client|no-touch", commands::of_sentinel());
+        server.commands = commands::table_of(Role::Sentinel);
         server.acl = crate::acl::Acl::new(permission::catalog(&server.commands));
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);

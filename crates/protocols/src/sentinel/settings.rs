@@ -64,6 +64,17 @@ fn yes_or_no(is_so: bool) -> String {
 }
 
 impl Sentinel {
+    /// Whether this sentinel knows a password that it sends to any address that it is told to monitor or contact.
+    pub fn holds_password(&self) -> bool {
+        let mut passwords = self.masters.values().map(|master| &master.credentials.pass);
+        self.has_sentinel_pass() || passwords.any(|password| !password.is_empty())
+    }
+
+    /// Without `sentinel-pass`, the sentinel sends its `requirepass` to the other sentinels.
+    pub fn has_sentinel_pass(&self) -> bool {
+        !self.settings.sentinel_pass.is_empty()
+    }
+
     /// SENTINEL CONFIG GET: all parameters, in the order in which they are shown.
     pub fn config_fields(&self) -> Fields {
         let settings = &self.settings;

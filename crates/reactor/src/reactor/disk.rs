@@ -1,13 +1,14 @@
 //! The `Disk` implementation that uses the real file system.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::disk::{Disk, DiskFile, FileLock, Unlinked};
+use crate::base::disk::{Disk, DiskFile, FileLock, Unlinked, parent};
+use crate::base::host::Readers;
 
 use super::file_calls::FileCall;
 use super::sys;
@@ -15,6 +16,10 @@ use super::sys;
 /// The file system of this machine.
 pub struct RealDisk;
 
+/// The mode of new files, before the umask applies.
+const FILE_MODE: u32 = 0o660;
+/// The bits of a mode that apply to users other than the owner and the group.
+const OTHERS: u32 = 0o007;
 /// The most bytes that are read from a lock file to name its owner.
 const OWNER_BYTES_MAX: u64 = 64;
 /// How many times a lock file is reopened if its owner has removed it in the meantime.
@@ -95,14 +100,17 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let _call = FileCall::begin();
         // In append mode, writes go to the end of the file even after it was truncated.
-        let file = OpenOptions::new().create(true).read(true).append(true).open(path).inspect_err(count_if_full)?;
+        let file = creating().read(true).append(true).open(path).inspect_err(count_if_full)?;
+        exclude_others(&file);
         file.set_len(0)?;
         Ok(Arc::new(RealFile(file)))
     }
 
     fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let _call = FileCall::begin();
-        Ok(Arc::new(RealFile(OpenOptions::new().create(true).append(true).open(path).inspect_err(count_if_full)?)))
+        let file = creating().append(true).open(path).inspect_err(count_if_full)?;
+        exclude_others(&file);
+        Ok(Arc::new(RealFile(file)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
@@ -184,7 +192,7 @@ impl Disk for RealDisk {
     fn lock(&self, path: &Path, owner: &str) -> Result<Option<FileLock>, String> {
         let _call = FileCall::begin();
         for _ in 0..LOCK_TRIES {
-            let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
+            let open = creating().read(true).write(true).truncate(false).open(path);
             // Another user's file may be read-only for this process, but it can still be locked.
             let Ok(file) = open.or_else(|_| File::open(path)) else { return Ok(None) };
             match file.try_lock() {
@@ -229,6 +237,51 @@ impl Disk for RealDisk {
         }
         names.sort();
         Ok(names)
+    }
+}
+
+/// Options that create a missing file without any access for other users.
+pub(super) fn creating() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.create(true).mode(FILE_MODE);
+    options
+}
+
+/// Atomically replaces a file's content. The file keeps its mode, as far as `readers` allows, and its owner and group,
+/// as far as this process may assign them.
+pub(super) fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
+    let temp = path.with_added_extension(format!("{}.tmp", std::process::id()));
+    let write = || {
+        let old = fs::metadata(path).ok();
+        // Whoever has opened a leftover file could read the new content. The same holds for a new file, so it stays
+        // private until it has its final group.
+        let _ = fs::remove_file(&temp);
+        let first_mode = if old.is_some() { 0o600 } else { FILE_MODE };
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(first_mode).open(&temp)?;
+        if let Some(old) = old {
+            // Only root may assign another owner, and other users only a group of their own.
+            let _ = fchown(&file, None, Some(old.gid()));
+            let mode = if readers == Readers::OwnerAndGroup { old.mode() & !OTHERS } else { old.mode() };
+            file.set_permissions(Permissions::from_mode(mode))?;
+            let _ = fchown(&file, Some(old.uid()), None);
+        }
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&temp, path)?;
+        File::open(parent(path))?.sync_all()
+    };
+    // The temporary file may not exist. The caller gets the original error.
+    write().inspect_err(|_| _ = fs::remove_file(&temp))
+}
+
+/// Keeps other users from reading what is written to a file that was created with a wider mode. Only its owner can do
+/// that, and some file systems have no modes, so a failure is ignored.
+fn exclude_others(file: &File) {
+    if let Ok(metadata) = file.metadata()
+        && metadata.is_file()
+        && metadata.mode() & OTHERS != 0
+    {
+        let _ = file.set_permissions(Permissions::from_mode(metadata.mode() & !OTHERS));
     }
 }
 

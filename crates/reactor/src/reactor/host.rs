@@ -2,8 +2,8 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::base::disk::{Disk, reason};
-use crate::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
+use crate::base::host::{Host, ProcessFacts, ProgramEnd, Readers, Slack};
 use crate::base::job::{Breathe, CpuClock, Job, Sleep, Wake};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
@@ -233,27 +233,9 @@ impl Host for RealHost {
         fs::read(path)
     }
 
-    fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
+    fn replace_file(&mut self, path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
         let _call = FileCall::begin();
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        let temp = dir.join(format!("{name}.{}.tmp", std::process::id()));
-        let write = |temp: &Path| {
-            let mut file = File::create(temp)?;
-            file.write_all(content)?;
-            if let Ok(old) = fs::metadata(path) {
-                fs::set_permissions(temp, old.permissions())?;
-            }
-            file.sync_all()?;
-            fs::rename(temp, path)?;
-            File::open(dir)?.sync_all()
-        };
-        let result = write(&temp);
-        if result.is_err() {
-            // Ignore a failure to remove the temporary file, which may not exist. The caller gets the original error.
-            let _ = fs::remove_file(&temp);
-        }
-        result
+        super::disk::replace_file(path, content, readers)
     }
 
     fn fill_secret(&mut self, into: &mut [u8]) -> io::Result<()> {
@@ -262,6 +244,11 @@ impl Host for RealHost {
 
     fn apply(&mut self, directives: &[&str], config: &dyn Any) -> Result<(), String> {
         let Some(config) = config.downcast_ref::<Config>() else { return Ok(()) };
+        config.check_bus_exposure()?;
+        // A change of `bind` does not move the bus, which stays reachable until the next start.
+        if self.changes.borrow().listeners.iter().any(Listener::is_reachable_bus) {
+            config.check_reachable_bus()?;
+        }
         for &name in directives {
             match name {
                 "port" => self.listen(Kind::Tcp, config).map_err(|_| CANNOT_LISTEN.to_owned())?,

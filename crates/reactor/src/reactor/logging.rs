@@ -3,11 +3,11 @@
 
 use std::ffi::CStr;
 use std::fmt::{self, Display, Write as _};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::disk::reason;
@@ -16,7 +16,7 @@ use crate::config::file::Role;
 use crate::config::{Config, LogFormat, LogLevel, LogTimestampFormat, SyslogFacility};
 
 use super::file_calls::FileCall;
-use super::sys;
+use super::{disk, sys};
 
 static MIN_LEVEL: AtomicU8 = AtomicU8::new(Level::Notice as u8);
 static IS_REPLICA: AtomicBool = AtomicBool::new(false);
@@ -72,6 +72,36 @@ pub(super) fn probe(config: &Config) -> Result<(), String> {
     }
     let opened = open(&config.logfile.display());
     opened.map(drop).map_err(|error| format!("Can't open the log file: {}", reason(&error)))
+}
+
+/// The lines that were logged before the log was started.
+pub(super) struct EarlyLog(mpsc::Receiver<(Level, String)>);
+
+/// Collects the lines that are logged until `start`.
+pub(super) fn hold() -> EarlyLog {
+    let (sender, lines) = mpsc::channel();
+    log::set_sink(Box::new(move |level, text| _ = sender.send((level, text.to_owned()))));
+    EarlyLog(lines)
+}
+
+impl EarlyLog {
+    /// Writes the lines to the log, which has been started.
+    pub(super) fn release(&self) {
+        for (level, text) in self.0.try_iter() {
+            log::log(level, &text);
+        }
+    }
+
+    /// Shows why the server does not start: on standard error, where the operator sees it at once, and in the log.
+    pub(super) fn report_failure(&self, config: &Config, role: Role) {
+        start(config, role);
+        for (level, text) in self.0.try_iter() {
+            if !config.logfile.is_empty() {
+                eprintln!("{text}");
+            }
+            log::log(level, &text);
+        }
+    }
 }
 
 /// Starts the log as configured.
@@ -163,7 +193,7 @@ fn append(path: &str, line: &[u8]) -> std::io::Result<()> {
 }
 
 fn open(path: &str) -> std::io::Result<File> {
-    inherited_stream(path.as_bytes()).unwrap_or_else(|| OpenOptions::new().create(true).append(true).open(path))
+    inherited_stream(path.as_bytes()).unwrap_or_else(|| disk::creating().append(true).open(path))
 }
 
 /// A duplicate of the standard stream that `path` names, if it names one. Opening the path instead would fail if the

@@ -1,6 +1,7 @@
 //! Server startup: from the command line to a running event loop.
 
 mod checks;
+mod users;
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -17,7 +18,7 @@ use russet_server::internal::config_rewrite;
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::base::sha;
-use crate::config::file::{self, ConfigFiles, LoadError, Loaded, Role, Sources};
+use crate::config::file::{self, ConfigFiles, LoadError, Role, Sources};
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
 use crate::prelude::*;
@@ -33,10 +34,10 @@ use super::net::{JOBS, MainLoop, http};
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::title::Title;
-use super::{affinity, crash, logging, sys, tls};
+use super::{affinity, crash, logging, sys};
 
 pub use checks::validate;
-use checks::{Lines, check_modules, check_sentinel_file, set_up_node, warn_of_open_server, warn_of_unwritable_dir};
+use checks::{Checked, check_sentinel_file, set_up_node, warn_of_open_server, warn_of_unwritable_dir};
 
 /// The product name and version, as start-up errors and the start-up banner show them.
 pub const PRODUCT: &str = concat!("Russet ", env!("CARGO_PKG_VERSION"));
@@ -132,9 +133,16 @@ fn start(
             let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
             format!("{}{usage}", error.report(PRODUCT))
         })?;
+    let clock = Clock::new();
+    let early_log = logging::hold();
+    let checked = checks::check(&loaded, role, &clock);
+    let Checked { tls, acl } = checked.inspect_err(|error| {
+        if let StartError::Logged = error {
+            early_log.report_failure(&loaded.config, role);
+        }
+    })?;
     logging::probe(&loaded.config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
-    let Loaded { mut config, users, rename_commands, load_modules, module_settings, left_out, skipped, sentinel } =
-        loaded;
+    let mut config = loaded.config.clone();
     if role == Role::Sentinel {
         check_sentinel_file(config_file.as_deref())?;
         // A sentinel has no data, and must not touch a server's files in the same directory.
@@ -171,7 +179,7 @@ fn start(
         )),
         None => log::notice("Configuration loaded"),
     }
-    for directive in left_out {
+    for directive in &loaded.left_out {
         log::warning(&format!("WARNING: {} is left at its default: {}", directive.name(), directive.refusal()));
     }
     let ignored = Directive::ignored_in(&config);
@@ -179,7 +187,7 @@ fn start(
         log::notice(&format!("These directives are set but have no effect in Russet: {}", ignored.join(", ")));
     }
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
-    check_modules(&load_modules, &module_settings, &skipped)?;
+    early_log.release();
     warn_of_unwritable_dir(&config);
     crate::storage::alloc::track_other_threads();
     russet_core::internal::set_address_space_probe(sys::mappable_bytes);
@@ -188,10 +196,7 @@ fn start(
     if config.zero_copy_replies {
         super::net::zero_copy::enable();
     }
-    let clock = Clock::new();
     let shutting_down = Arc::new(AtomicBool::new(false));
-    let tls = tls::configure(&config);
-    let tls = tls.map_err(|()| StartError::logged("Failed to configure TLS. Check logs for more info."))?;
     let (listeners, signals) = open_sockets(&config, &shutting_down)?;
     listener::warn_of_source_address(&config);
     log::notice(&format!("monotonic clock: {}", clock.describe()));
@@ -249,7 +254,7 @@ fn start(
     if node.server.ext().checks_invariants {
         log::notice("RUSSET_CHECK_INVARIANTS is set: the server checks its state, and aborts if it is inconsistent");
     }
-    set_up_node(&mut node, role, Lines { sentinel: &sentinel, rename_commands: &rename_commands, users: &users })?;
+    set_up_node(&mut node, role, &loaded, acl)?;
     config_rewrite::set_source(&mut node.server, Box::new(ConfigSources { line, stdin, start_dir }));
     if role == Role::Server {
         warn_of_open_server(&node);

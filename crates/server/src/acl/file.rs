@@ -35,6 +35,11 @@ pub fn load(acl: &mut Acl, name: &str, content: &[u8], new: NewChannels) -> Resu
     Ok(())
 }
 
+/// The error message for an ACL file that cannot be read.
+pub fn unreadable(name: &str, error: &std::io::Error) -> String {
+    format!("Error loading ACLs, opening file '{name}': {}", crate::base::disk::reason(error))
+}
+
 fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<(Roles, Vec<User>), String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
     let content = russet_core::internal::with_line_feeds(content);

@@ -75,10 +75,20 @@ impl User {
 
     /// Whether the user is enabled and accepts `password`.
     pub fn admits(&self, password: &[u8]) -> bool {
+        let is_known = self.has_password(password);
+        self.is_on && (self.no_password || is_known)
+    }
+
+    /// Whether `password` is one of the user's passwords.
+    pub fn has_password(&self, password: &[u8]) -> bool {
         // All passwords are compared, so that timing reveals nothing.
         let hash = sha::sha256_hex(password);
-        let known = self.passwords.iter().fold(false, |known, each| known | is_same(each.as_bytes(), hash.as_bytes()));
-        self.is_on && (self.no_password || known)
+        self.passwords.iter().fold(false, |known, each| known | is_same(each.as_bytes(), hash.as_bytes()))
+    }
+
+    /// Whether anyone can log in as this user.
+    pub fn is_open(&self) -> bool {
+        self.is_on && self.no_password
     }
 
     /// All selectors: the root, the user's other selectors, and those of its roles.

@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use russet_core::internal::{ConfigChanges, RewritePlan, SentinelSettings, SourceLine, rewrite_file_from};
+use russet_core::internal::{
+    ConfigChanges, LineSource, RewritePlan, SentinelSettings, SourceLine, config_of, rewrite_file_from,
+};
 use russet_protocols::internal::sentinel_settings;
 
-use super::{Server, external_users};
-use crate::config::Config;
+use super::{Server, exposure, external_users, next_start};
 use crate::config::file::is_toml;
 use crate::config::rewrite::{Extent, Owned};
+use crate::config::{Config, Text};
 
 /// Reads the configuration's files again. An operator may edit them while the server runs.
 ///
@@ -57,6 +59,13 @@ pub fn set_source(server: &mut Server, source: Box<dyn ConfigSource>) {
     let state = RewriteState { source, saved: Snapshot::of(server), assigned: BTreeSet::new() };
     server.ext_mut().config_rewrite = Some(Box::new(state));
     external_users::record_baseline(server);
+    let is_ignored = exposure::is_requirepass_ignored(&server.config, server.acl.default_user());
+    server.ext_mut().is_requirepass_ignored = is_ignored;
+}
+
+/// The lines that a start would read if the main file had this content. None if the server was not started from files.
+pub(super) fn source_lines(server: &Server, main_file: &[u8]) -> Option<Vec<SourceLine>> {
+    Some(server.ext().config_rewrite.as_ref()?.source.read(main_file))
 }
 
 /// Records that a command has assigned this directive. A later change back to the saved value then counts as a change.
@@ -73,6 +82,7 @@ pub fn note_saved(server: &mut Server) {
         state.saved = saved;
         state.assigned.clear();
     }
+    next_start::note_files_changed(server);
 }
 
 /// The new content of the configuration file: `old` with the running configuration, the `owned` lines, and the users
@@ -109,6 +119,40 @@ pub fn new_content(
             plan.adjust_sentinel_lines(&mut owned.lines, &lines, &running.sentinel, saved, is_toml(&path));
         }
     }
-    owned.extend(external_users::lines_to_write(server, &lines, plan.included_password.as_deref()));
+    if server.sentinel.is_some() {
+        keep_access_directives(&mut plan, &lines);
+    }
+    let next_password = |server: &Server, plan: &RewritePlan| -> Result<Text, String> {
+        let lines = source_lines(server, &rewrite(server, plan, &[])?);
+        Ok(lines.map_or_else(|| server.config.requirepass.clone(), |lines| config_of(&lines).requirepass))
+    };
+    let mut password = next_password(server, &plan)?;
+    if password == server.config.requirepass && is_requirepass_obsolete(server) {
+        plan.remove("requirepass");
+        password = next_password(server, &plan)?;
+    }
+    owned.extend(external_users::lines_to_write(server, &lines, &password));
     rewrite(server, &plan, &owned)
+}
+
+/// A sentinel saves unasked, and no command changes these directives. It must not undo an edit that restricts access
+/// from its next start on, nor write its default of `protected-mode`, which would look like a waiver.
+fn keep_access_directives(plan: &mut RewritePlan, lines: &[SourceLine]) {
+    plan.keep("protected-mode");
+    for name in ["bind", "requirepass"] {
+        if lines.iter().any(|line| line.source == LineSource::MainFile && line.name == name.as_bytes()) {
+            plan.keep(name);
+        }
+    }
+}
+
+/// Whether `requirepass` has no effect any longer, and would have none at the next start.
+fn is_requirepass_obsolete(server: &mut Server) -> bool {
+    let password = &server.config.requirepass;
+    let is_sent_to_sentinels = server.sentinel.as_ref().is_some_and(|sentinel| !sentinel.has_sentinel_pass());
+    if password.is_empty() || is_sent_to_sentinels || server.acl.default_user().has_password(password) {
+        return false;
+    }
+    // A rewrite does not save the ACL file. Until ACL SAVE, only `requirepass` may protect the next start.
+    server.config.aclfile.is_empty() || next_start::is_default_user_in_acl_file(server)
 }

@@ -53,6 +53,10 @@ pub struct ServerExt {
     pub command_line_directives: String,
     /// Likewise, the directives of the files that options include, and `user` if any included file defines one.
     pub included_directives: String,
+    /// See `Loaded::waives_protected_mode`.
+    pub waives_protected_mode: bool,
+    /// Whether the configuration's files have a `requirepass` that the default user's definition overrides.
+    pub(crate) is_requirepass_ignored: bool,
     pub(crate) config_rewrite: Option<Box<super::config_rewrite::RewriteState>>,
     pub(crate) external_users: super::external_users::ExternalUsers,
     /// By the client ID of the replica.

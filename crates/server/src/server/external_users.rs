@@ -3,7 +3,7 @@
 //! A second definition of a name stops the next start, so a user or role from an included file is left out. If it was
 //! changed or deleted at run time, it is written nevertheless: a failed start is better than revived access.
 //!
-//! The default user is left out too if it only repeats a `requirepass` that follows an included file.
+//! The default user is left out too if `requirepass` implies it. Its line would override a later edit of that directive.
 //!
 //! The included files are those that the next start would read with the rewritten file, whose `dir` may have changed.
 
@@ -43,7 +43,7 @@ pub(crate) struct ExternalUsers {
     changed: BTreeSet<(&'static str, Vec<u8>)>,
     /// Whether `changed` has overflowed, so that every name without a baseline counts as changed.
     has_lost_changes: bool,
-    /// The value of `requirepass` at the start, or the included value that the default user has matched last.
+    /// The value of `requirepass` at the start, or the saved value that the default user has matched last.
     default_password: Vec<u8>,
 }
 
@@ -72,12 +72,11 @@ pub fn note_changes(server: &mut Server, directive: &'static str, names: &[&[u8]
 
 /// The lines to write to the main file. Logs each conflict that the operator must resolve before the next start.
 ///
-/// `source_lines` are those that the next start reads. `included_password` is its `requirepass`, if that follows an
-/// included file.
+/// `source_lines` are those that the next start reads. `next_password` is its `requirepass`.
 pub(super) fn lines_to_write(
     server: &mut Server,
     source_lines: &[SourceLine],
-    included_password: Option<&[u8]>,
+    next_password: &[u8],
 ) -> Vec<Owned<'static>> {
     // If an ACL file is configured, the users are stored there instead.
     if !server.config.aclfile.is_empty() {
@@ -87,10 +86,14 @@ pub(super) fn lines_to_write(
     let current = current_lines(server);
     update_baseline(server, &definitions, &current);
     let mut lines = current.clone();
-    if let Some(password) = included_password
-        && !source_lines.iter().any(defines_default_user)
-    {
-        omit_default_user(server, password, &mut lines);
+    let is_default_external =
+        source_lines.iter().any(|line| defines_default_user(line) && line.source != LineSource::MainFile);
+    if !is_default_external {
+        if is_default_user_implied(server, next_password) {
+            lines.remove(&("user", DEFAULT_USER.to_vec()));
+        } else {
+            warn_of_overridden_password(server, source_lines);
+        }
     }
     for definition in &definitions {
         let key = (definition.directive, definition.name.clone());
@@ -140,24 +143,29 @@ fn external_definition(line: &SourceLine) -> Option<ExternalDefinition> {
     Some(ExternalDefinition { path, directive, name: name.clone(), rules: rules.to_vec() })
 }
 
-fn defines_default_user(line: &SourceLine) -> bool {
+pub(super) fn defines_default_user(line: &SourceLine) -> bool {
     line.name == b"user" && line.arguments.first().is_some_and(|name| name == DEFAULT_USER)
 }
 
-/// Leaves out the default user, whose line would override the included `password`. If the user was changed at run time,
-/// the line is needed nevertheless, and it cannot refer to `requirepass`.
-fn omit_default_user(server: &mut Server, password: &[u8], lines: &mut Lines) {
+/// Whether the default user needs no line. That is so if `next_password` implies the user, or if the user is unchanged
+/// since an earlier `requirepass` did. In the second case the directive has been edited for the next start.
+fn is_default_user_implied(server: &mut Server, next_password: &[u8]) -> bool {
     let key = ("user", DEFAULT_USER.to_vec());
-    if is_implied_by_password(server, password) {
+    if is_implied_by_password(server, next_password) {
         let state = &mut server.ext_mut().external_users;
         state.changed.remove(&key);
-        state.default_password = password.to_vec();
+        state.default_password = next_password.to_vec();
+        return true;
     }
     let state = &server.ext().external_users;
-    if !state.changed.contains(&key) && is_implied_by_password(server, &state.default_password) {
-        lines.remove(&key);
-        return;
-    }
+    let was_started_from_files = server.ext().config_rewrite.is_some();
+    was_started_from_files && !state.changed.contains(&key) && is_implied_by_password(server, &state.default_password)
+}
+
+/// A `user default` line cannot refer to `requirepass`, and a rewrite cannot remove that directive from another file.
+fn warn_of_overridden_password(server: &Server, source_lines: &[SourceLine]) {
+    let last = source_lines.iter().rfind(|line| line.name == b"requirepass");
+    let Some(SourceLine { source: LineSource::Included { .. }, .. }) = last else { return };
     log::warning(&format!(
         "The user 'default' differs from what requirepass alone gives, so {} now defines it with its passwords. The \
          requirepass of the included file has no effect until you remove that line",

@@ -4,6 +4,8 @@
 use std::io;
 use std::path::Path;
 
+use russet_core::internal::readers_of_config;
+
 use crate::server::Server;
 
 use super::replication::master;
@@ -25,5 +27,6 @@ pub fn cron(server: &mut Server) {
 pub fn replace_config_file(server: &mut Server, path: &Path, content: &[u8]) -> io::Result<()> {
     let reserves = server.ext().reserves.clone();
     let disk = server.host.disk();
-    reserves.lend(&*disk, content.len(), || server.host.replace_file(path, content))
+    let readers = readers_of_config(path.as_os_str().as_encoded_bytes(), content);
+    reserves.lend(&*disk, content.len(), || server.host.replace_file(path, content, readers))
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use russet_core::internal::readers_of_config;
 use russet_data::internal::StateKind;
 
 use crate::base::commit::CommitEpoch;
@@ -88,7 +89,8 @@ fn write_config(server: &mut Server) -> Result<(), String> {
     let new = config_rewrite::new_content(server, &old, owned, Extent::Needed)?;
     let disk = server.host.disk();
     let reserve = server.ext().reserves.of(StateKind::SentinelConfig, &disk.absolute(path));
-    let written = reserve.write(&*disk, new.len(), || server.host.replace_file(path, &new));
+    let readers = readers_of_config(path.as_os_str().as_encoded_bytes(), &new);
+    let written = reserve.write(&*disk, new.len(), || server.host.replace_file(path, &new, readers));
     written.map_err(|error| reason(&error))?;
     config_rewrite::note_saved(server);
     Ok(())

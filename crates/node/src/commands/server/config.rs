@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use russet_server::internal::config_rewrite;
+use russet_server::internal::{config_rewrite, next_start};
 
 use crate::base::disk::reason;
 use crate::config::rewrite::Extent;
@@ -147,6 +147,7 @@ pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), Co
     };
     let new = config_rewrite::new_content(server, &old, Vec::new(), extent);
     let new = new.map_err(|why| rewrite_error(&why))?;
+    next_start::check_config_file(server, &new).map_err(|why| rewrite_error(&why))?;
     russet_server::internal::reserves::replace_config_file(server, path, &new)
         .map_err(|error| rewrite_error(&reason(&error)))?;
     config_rewrite::note_saved(server);
@@ -256,6 +257,14 @@ pub(crate) fn set_directives(cx: &mut ServerContext<'_>, rest: &[&[u8]]) -> Comm
     .map_err(CommandError::coded)?;
     for directive in pairs.iter().filter_map(|(name, _)| Directive::find(name)) {
         config_rewrite::note_assigned(cx.server, directive.name());
+        // The directive keeps its value when an ACL rule takes that password from the default user.
+        let password = &cx.server.config.requirepass;
+        if directive.name() == "requirepass"
+            && !password.is_empty()
+            && !cx.server.acl.default_user().has_password(password)
+        {
+            changed.push("requirepass");
+        }
     }
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);

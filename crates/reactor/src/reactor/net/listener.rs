@@ -81,6 +81,12 @@ impl Listener {
         }
     }
 
+    /// Whether this is a listener of the cluster bus that other machines may reach.
+    pub fn is_reachable_bus(&self) -> bool {
+        let Listener::Bus(listener) = self else { return false };
+        listener.local_addr().is_ok_and(|address| !address.ip().is_loopback())
+    }
+
     /// The socket, for the poll.
     pub fn source(&mut self) -> &mut dyn Source {
         match self {

@@ -1,73 +1,99 @@
 //! The checks of a configuration, for a server's start and for `russet check-config`.
 //!
-//! Both run `check_modules` and `set_up_node`, so a new check belongs in one of those. Only a start runs the checks that
-//! write a file, and warns of a server without a password.
+//! Both run `check` and then `set_up_node`. A refusal belongs in `check`, which a start runs before it touches any file.
+//! Only a start runs the checks that write a file, and warns of a server without a password.
 
-use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::acl;
+use russet_server::internal::exposure;
+
+use crate::acl::Acl;
 use crate::base::disk::reason;
 use crate::base::log;
-use crate::commands;
-use crate::config::file::{Entry, Loaded, Role};
+use crate::config::file::{Entry, LoadError, Loaded, Role};
 use crate::config::modules::BuiltInModule;
-use crate::config::{Config, ReplDisklessLoad, TlsAuthClients, TlsAuthClientsUser};
+use crate::config::{Config, ReplDisklessLoad, TlsAuthClientsUser};
 use crate::node::Node;
 use crate::prelude::*;
 use crate::reactor::host::{Clock, RealHost};
 use crate::reactor::{audit_log, sys, tls};
-use crate::server::{Identity, permission};
+use crate::sentinel::{Sentinel, Settings};
+use crate::server::Identity;
 
-use super::{PRODUCT, StartError};
+use super::{PRODUCT, StartError, users};
 
 /// A module in the configuration of Redis Stack that serves no data, so nothing replaces it.
 const STACK_COMPATIBILITY_FILE: &[u8] = b"rediscompat.so";
 /// The files and names of the discontinued modules that Redis Stack loads, whether or not an application uses them.
 const DISCONTINUED_MODULES: [(&[u8], &str); 2] = [(b"redisgears.so", "RedisGears"), (b"redisgraph.so", "RedisGraph")];
 
-/// The lines of a configuration that are not directives.
-#[derive(Clone, Copy)]
-pub(super) struct Lines<'a> {
-    pub(super) sentinel: &'a [Entry],
-    pub(super) rename_commands: &'a [Entry],
-    pub(super) users: &'a [Entry],
+/// What `check` has read from files. The start uses it, because a file such as a pipe can be read only once.
+pub(super) struct Checked {
+    pub(super) tls: Option<tls::Configured>,
+    pub(super) acl: Acl,
 }
 
 /// Runs the start-up checks that neither listen nor write a file.
 pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     let config = &loaded.config;
-    check_modules(&loaded.load_modules, &loaded.module_settings, &loaded.skipped)?;
-    tls::configure(config).map_err(|()| StartError::Logged)?;
+    let clock = Clock::new();
+    let Checked { acl, .. } = check(loaded, role, &clock)?;
     audit_log::check(config).map_err(|why| StartError::logged(&why))?;
     if config.unixsocket.is_empty() && (config.bind.0.is_empty() || (config.port, config.tls_port) == (0, 0)) {
         return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
     }
-    let clock = Clock::new();
     let now = clock.now();
     let host = RealHost::without_sockets(clock).map_err(|error| reason(&error))?;
     let mut node = Node::new(config.clone(), 0, now, Identity::default(), Box::new(host));
-    let lines = Lines { sentinel: &loaded.sentinel, rename_commands: &loaded.rename_commands, users: &loaded.users };
-    set_up_node(&mut node, role, lines)
+    set_up_node(&mut node, role, loaded, acl)
 }
 
-/// Applies the lines that are not directives, and warns of a cluster node's weak or missing credentials.
-pub(super) fn set_up_node(node: &mut Node, role: Role, lines: Lines<'_>) -> Result<(), StartError> {
-    set_up_commands(node, role, lines.sentinel, lines.rename_commands)?;
-    load_users(node, lines.users)?;
+/// Reads the certificates and the users, and refuses a configuration that would admit strangers.
+pub(super) fn check(loaded: &Loaded, role: Role, clock: &Clock) -> Result<Checked, StartError> {
+    let config = &loaded.config;
+    check_modules(&loaded.load_modules, &loaded.module_settings, &loaded.skipped)?;
+    let tls = tls::configure(config);
+    let tls = tls.map_err(|()| StartError::logged("Failed to configure TLS. Check logs for more info."))?;
+    let acl = users::load(config, &loaded.users, role)?;
+    let refusal = |why: String| LoadError::Whole(why).report(PRODUCT);
+    exposure::check_requirepass(config, acl.default_user()).map_err(refusal)?;
+    match role {
+        Role::Server => config.check_bus_exposure().map_err(refusal)?,
+        Role::Sentinel => {
+            let sentinel = Sentinel::restore(&sentinel_lines(loaded), Settings::of(config), clock.now(), 0);
+            let sentinel = sentinel.map_err(|(index, why)| loaded.sentinel[index].error(why).report(PRODUCT))?;
+            if sentinel.holds_password() && !loaded.waives_protected_mode {
+                exposure::check_sentinel_with_password(config, acl.default_user()).map_err(refusal)?;
+            }
+        }
+    }
+    if exposure::is_requirepass_ignored(config, acl.default_user()) {
+        let origin = if config.aclfile.is_empty() { "the 'user default' line" } else { "the ACL file" };
+        log::warning(&format!(
+            "WARNING: requirepass is ignored because {origin} overrides it, so another password applies. Remove one of \
+             the two."
+        ));
+    }
+    Ok(Checked { tls, acl })
+}
+
+/// Applies the lines that are not directives, and warns of a cluster node's missing credentials.
+pub(super) fn set_up_node(node: &mut Node, role: Role, loaded: &Loaded, acl: Acl) -> Result<(), StartError> {
+    if role == Role::Sentinel {
+        let opened = node.open_sentinel(&sentinel_lines(loaded));
+        opened.map_err(|(index, why)| loaded.sentinel[index].error(why).report(PRODUCT))?;
+    }
+    rename_commands(node, &loaded.rename_commands)?;
+    node.server.acl = acl;
+    node.server.ext_mut().waives_protected_mode = loaded.waives_protected_mode;
     if node.server.config.cluster_enabled && role == Role::Server {
-        warn_of_open_bus(node);
         warn_of_missing_masterauth(node);
     }
     Ok(())
 }
 
-pub(super) fn check_modules(
-    load_modules: &[Entry],
-    module_settings: &[Entry],
-    skipped: &[String],
-) -> Result<(), StartError> {
+fn check_modules(load_modules: &[Entry], module_settings: &[Entry], skipped: &[String]) -> Result<(), StartError> {
     if !skipped.is_empty() {
         log::warning(&format!("WARNING: These settings have no effect in Russet: {}", skipped.join(", ")));
     }
@@ -98,19 +124,13 @@ fn check_module(library: &[u8]) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Applies the `sentinel` and `rename-command` lines.
-fn set_up_commands(
-    node: &mut Node,
-    role: Role,
-    sentinel: &[Entry],
-    rename_commands: &[Entry],
-) -> Result<(), StartError> {
-    if role == Role::Sentinel {
-        let lines: Vec<_> = sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect();
-        let opened = node.open_sentinel(&lines);
-        opened.map_err(|(place, why)| sentinel[place].error(why).report(PRODUCT))?;
-    }
-    for entry in rename_commands {
+/// The words of each `sentinel` line, without the first.
+fn sentinel_lines(loaded: &Loaded) -> Vec<Vec<Vec<u8>>> {
+    loaded.sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect()
+}
+
+fn rename_commands(node: &mut Node, lines: &[Entry]) -> Result<(), StartError> {
+    for entry in lines {
         let renamed = match entry.words.as_slice() {
             [_, name, to] => node.server.commands.rename(name, to),
             _ => false,
@@ -125,12 +145,7 @@ fn set_up_commands(
 /// Warns if clients on other hosts need neither a password nor a certificate.
 pub(super) fn warn_of_open_server(node: &Node) {
     let config = &node.server.config;
-    let default_user = node.server.acl.default_user();
-    let is_unauthenticated = default_user.is_on && default_user.no_password;
-    let has_open_tls_port = config.tls_port != 0 && config.tls_auth_clients != TlsAuthClients::Yes;
-    let has_open_port = config.port != 0 || has_open_tls_port;
-    let is_local = config.bind.0.iter().all(|address| is_loopback(&address.display()));
-    if is_unauthenticated && has_open_port && !is_local && !config.protected_mode {
+    if exposure::needs_no_credentials(config, node.server.acl.default_user()) && !config.protected_mode {
         log::warning(
             "WARNING: The server requires no password and protected mode is off, so any client that reaches its port can \
              read and change all data. Set requirepass, or restrict access to the port.",
@@ -138,31 +153,11 @@ pub(super) fn warn_of_open_server(node: &Node) {
     }
 }
 
-/// Is this address of `bind` a loopback address? A leading `-` marks an address as optional.
-fn is_loopback(address: &str) -> bool {
-    let host = address.strip_prefix('-').unwrap_or(address);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-fn warn_of_open_bus(node: &Node) {
-    let config = &node.server.config;
-    let acl = &node.server.acl;
-    let has_password = !acl.default_user().is_on || acl.users().any(|user| !user.no_password);
-    if has_password && !config.is_bus_authenticated() {
-        log::warning(&format!(
-            "WARNING: The cluster bus is not authenticated: anyone who reaches port {} can join the cluster and read keys without \
-             a password. Set cluster-bus-secret and cluster-bus-require-auth, or tls-cluster",
-            config.bus_port()
-        ));
-    }
-}
-
 /// Warns if this cluster node could not log in to a node with the same users. Even a master needs that, because a restart
 /// makes it a replica.
 fn warn_of_missing_masterauth(node: &Node) {
     let config = &node.server.config;
-    let default_user = node.server.acl.default_user();
-    let demands_password = !default_user.is_on || !default_user.no_password;
+    let demands_password = !node.server.acl.default_user().is_open();
     let has_certificate_login = config.tls_replication && config.tls_auth_clients_user != TlsAuthClientsUser::Off;
     if demands_password && config.masterauth.is_empty() && !has_certificate_login {
         let cause = if config.requirepass.is_empty() { "A password is required" } else { "requirepass is set" };
@@ -210,52 +205,4 @@ pub(super) fn check_sentinel_file(path: Option<&Path>) -> Result<(), String> {
     opened.map(drop).map_err(|error| {
         format!("Sentinel config file {} is not writable: {}. Exiting...", path.display(), reason(&error))
     })
-}
-
-/// Creates the users from the configuration or from the ACL file.
-fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
-    let server = &mut node.server;
-    let path = server.config.aclfile.display().into_owned();
-    if !users.is_empty() && !path.is_empty() {
-        return Err(StartError::logged(
-            "Configuring Russet with users defined in its configuration file and at the same setting an ACL file path is \
-             invalid. This setup is very likely to lead to configuration errors and security holes, please define either an \
-             ACL file or declare users directly in the configuration file, but not both.",
-        ));
-    }
-    let new = permission::new_channels(&server.config);
-    let (roles, users): (Vec<&Entry>, Vec<&Entry>) = users.iter().partition(|entry| entry.words[0] == b"role");
-    for entry in roles {
-        let words: Vec<&[u8]> = entry.words.iter().map(Vec::as_slice).collect();
-        let [_, name, rules @ ..] = &words[..] else { continue };
-        server.acl.set_role(name, rules, new).map_err(|why| entry.error(why).report(PRODUCT))?;
-    }
-    for entry in users {
-        let [_, name, rules @ ..] = entry.words.as_slice() else { continue };
-        // A quoted rule list would be parsed as one user name, leaving the default user unprotected.
-        if !acl::is_name(name) {
-            log::warning("Spaces not allowed in ACL usernames");
-            return Err(StartError::logged("Critical error while loading ACLs. Exiting."));
-        }
-        let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
-        let user = acl::file::parse_user(&server.acl, name, &rules, new).map_err(|error| {
-            let name = String::from_utf8_lossy(name);
-            entry.error(format!("Error in user declaration '{name}': {}", error.bare_text())).report(PRODUCT)
-        })?;
-        server.acl.put(user);
-    }
-    if !path.is_empty() {
-        commands::acl::load_file(server, &path)
-            .map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
-    }
-    let password = &server.config.requirepass;
-    let default = server.acl.default_user();
-    if !password.is_empty() && default.is_on && (default.no_password || !default.admits(password)) {
-        let origin = if path.is_empty() { "the 'user default' line" } else { "the ACL file" };
-        let effect = if default.no_password { "clients need no password" } else { "another password applies" };
-        log::warning(&format!(
-            "WARNING: requirepass is ignored because {origin} overrides it, so {effect}. Set the password there."
-        ));
-    }
-    Ok(())
 }

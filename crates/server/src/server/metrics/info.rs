@@ -223,6 +223,7 @@ fn write_server(server: &Server, out: &mut String) {
         "config_file": identity.config_file;
         "command_line_directives": server.ext().command_line_directives;
         "included_directives": server.ext().included_directives;
+        "requirepass_ignored": u8::from(server.ext().is_requirepass_ignored);
         "availability_zone": config.availability_zone.display();
         "io_threads_active": u8::from(!server.stats.io_threads.is_empty());
     }
