@@ -138,3 +138,16 @@ fn the_acl_file_and_requirepass_cannot_be_made_to_contradict_each_other() {
     run(&mut conn, "CONFIG SET requirepass \"\"; CONFIG REWRITE; ACL LOAD; ACL SAVE");
     assert_eq!(site.start().ask_inline("PING"), "+PONG");
 }
+
+#[test]
+fn a_comment_does_not_hide_a_password_after_a_lone_cr() {
+    server("# comment\rrequirepass pw", "").assert_refused(&["line 2", "CR"]);
+    server("# comment\r\nrequirepass pw\r", "").start();
+
+    let mut site = server("aclfile users.acl", "");
+    site.write("users.acl", "");
+    let mut conn = site.start();
+    site.write("users.acl", "user app on\n# comment\ruser default on >pw\n");
+    assert_fails(&mut conn, "ACL LOAD", "users.acl:2");
+    assert!(!site.check_config().unwrap().status.success());
+}

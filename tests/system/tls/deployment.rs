@@ -130,7 +130,6 @@ fn check_config_warns_only_of_certificates_that_need_attention() {
         ("modern", "ca", "tls-groups X25519:X448", "unsupported group 'X448'"),
         ("modern", "ca", "tls-groups X25519MLKEM768", "keeping X25519"),
         ("modern", "ca", "tls-groups X25519 P-256", "no effect"),
-        ("modern", "ca", "# comment\rrequirepass secret", "after the CR"),
     ] {
         let files = format!("tls-cert-file {leaf}.crt\ntls-key-file {leaf}.key\ntls-ca-cert-file {ca}.crt");
         fs::write(lab.dir.join("russet.conf"), format!("tls-port 1\n{files}\n{directive}\n")).unwrap();

@@ -334,8 +334,10 @@ impl Loader<'_> {
             let is_invocation = depth == 0 && place >= self.main_line_count;
             self.is_past_main_file |= is_invocation;
             let line = line.trim_ascii();
+            // Editors show a new line there, so skipping the rest could skip a password unnoticed.
             if line.starts_with(b"#") && line.contains(&b'\r') {
-                self.loaded.skipped.push(format!("everything after the CR in the comment on line {}", place + 1));
+                let message = format!("The comment on line {} contains a CR. End all lines with LF or CRLF", place + 1);
+                return Err(LoadError::Whole(message));
             }
             if line.is_empty() || line[0] == b'#' {
                 continue;

@@ -44,8 +44,8 @@ fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
     let content = russet_core::internal::with_line_feeds(content);
     let hides_lines = |line: &[u8]| line.starts_with(b"#") && line.contains(&b'\r');
-    if content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).any(hides_lines) {
-        crate::base::log::warning(&format!("{name} has a CR within a comment; the rest of that line has no effect"));
+    if let Some(index) = content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).position(hides_lines) {
+        return Err(format!("{name}:{}: the comment contains a CR. End all lines with LF or CRLF", index + 1));
     }
     let mut users = Vec::new();
     let mut seen = BTreeSet::new();
