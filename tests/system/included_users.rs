@@ -104,28 +104,38 @@ fn a_sentinel_restarts_after_saving_its_state() {
 }
 
 #[test]
-fn revoked_access_stops_the_start_until_the_logged_file_is_edited() {
-    for (request, event, line) in [
-        ("ACL SETUSER app <old >new", "user 'app' was changed", "user app on"),
-        ("ACL DELUSER app", "user 'app' was deleted", "user app off"),
-        ("ACL SETROLE reader -ping", "role 'reader' was changed", "role reader"),
+fn a_rewrite_cannot_save_revoked_access_until_the_named_file_is_edited() {
+    for (request, event, directive) in [
+        ("ACL SETUSER app <old >new", "user 'app' was changed", "user"),
+        ("ACL DELUSER app", "user 'app' was deleted", "user"),
+        ("ACL SETROLE reader -ping", "role 'reader' was changed", "role"),
     ] {
         let mut server = Deployment::with_include();
-        server.run(&format!("{request}; CONFIG REWRITE; CONFIG REWRITE"));
-        server.assert_contains("main.conf", line);
-        server
-            .assert_contains("data/log", &format!("{event} at run time. Remove it from the included file users.conf"));
-        assert!(!server.restarts(), "{request}");
-        let directive = &line[..4];
+        server.run(request);
+        assert!(!server.accepts("CONFIG REWRITE"), "{request}");
+        server.assert_contains("data/log", &format!("{event} at run time"));
+        server.assert_contains("data/log", "the included file users.conf");
         server.write("users.conf", &USERS.replacen(directive, "#", 1));
+        server.run("CONFIG REWRITE");
         assert!(server.restarts(), "{request}");
         assert_eq!(server.accepts("AUTH app old"), directive == "role");
     }
 }
 
 #[test]
+fn a_sentinel_that_has_saved_revoked_access_does_not_start_until_the_logged_file_is_edited() {
+    let mut sentinel = Deployment::start(&[("main.conf", "include users.conf\n")], &["--sentinel"]);
+    sentinel.run("ACL DELUSER app; SENTINEL FLUSHCONFIG");
+    sentinel.assert_contains("data/log", "the included file users.conf");
+    assert!(!sentinel.restarts());
+    sentinel.write("users.conf", &USERS.replacen("user", "#", 1));
+    assert!(sentinel.restarts());
+    assert!(!sentinel.accepts("AUTH app old"));
+}
+
+#[test]
 fn an_edit_of_the_included_file_applies_at_the_next_start() {
-    for requests in ["PING", "ACL SETUSER app <old >new; ACL SETUSER added on >pw; CONFIG REWRITE"] {
+    for requests in ["PING", "ACL SETUSER app <old >new; ACL SETUSER added on >pw"] {
         let mut server = Deployment::with_include();
         server.run(requests);
         server.write("users.conf", &(USERS.replace(">old", ">new") + "user added on >pw\n"));
@@ -145,35 +155,37 @@ fn users_that_were_moved_to_the_main_file_stay_there() {
 }
 
 #[test]
-fn a_user_of_the_command_line_is_written_with_a_warning() {
-    let server = Deployment::start(&[("main.conf", "")], &["--user", "app", "on"]);
+fn a_user_of_the_command_line_does_not_stop_the_start_after_a_rewrite() {
+    let mut server = Deployment::start(&[("main.conf", "")], &["--user", "app", "on", ">old"]);
     server.run("CONFIG REWRITE");
-    server.assert_contains("main.conf", "user app on");
-    server.assert_contains("data/log", "The user 'app' is defined on the command line");
+    assert!(server.restarts());
+    server.run("AUTH app old; ACL SETUSER app <old >new");
+    assert!(!server.accepts("CONFIG REWRITE"));
+    server.assert_contains("data/log", "the command line");
 }
 
 #[test]
-fn access_that_was_granted_after_the_start_and_then_revoked_is_not_revived() {
+fn access_that_was_granted_after_the_start_and_then_revoked_fails_the_rewrite() {
     for (included, requests) in [
         (format!("{USERS}user late on >pw\n"), "ACL SETUSER late on >pw; ACL DELUSER late"),
         (USERS.replace(">old", ">old >new"), "ACL SETUSER app >new; ACL SETUSER app <new"),
     ] {
-        let mut server = Deployment::with_include();
+        let server = Deployment::with_include();
         server.write("users.conf", &included);
-        server.run(&format!("{requests}; CONFIG REWRITE"));
-        assert!(!server.restarts(), "{requests}");
+        server.run(requests);
+        assert!(!server.accepts("CONFIG REWRITE"), "{requests}");
     }
 }
 
 #[test]
-fn a_password_that_requirepass_has_revoked_is_not_revived() {
-    let mut server = Deployment::with_include();
+fn a_password_that_requirepass_has_revoked_fails_the_rewrite() {
+    let server = Deployment::with_include();
     server.write("users.conf", &USERS.replace("nopass", ">new"));
     let mut conn = Conn::new(TcpStream::connect(("127.0.0.1", server.port)).unwrap());
-    for request in ["CONFIG SET requirepass new", "CONFIG SET requirepass \"\"", "CONFIG REWRITE"] {
+    for request in ["CONFIG SET requirepass new", "CONFIG SET requirepass \"\""] {
         assert!(conn.ask_inline(request).starts_with("+OK"), "{request}");
     }
-    assert!(!server.restarts());
+    assert!(conn.ask_inline("CONFIG REWRITE").contains("user 'default' was changed"));
 }
 
 #[test]
@@ -204,8 +216,7 @@ fn a_change_at_run_time_and_in_the_included_file_is_compared_by_meaning() {
         let mut server = start();
         server.run(request);
         server.write("users.conf", included);
-        server.run("CONFIG REWRITE");
-        server.restarts()
+        server.accepts("CONFIG REWRITE") && server.restarts()
     };
     for (request, included) in [
         (CHANGE, SAME),

@@ -131,7 +131,7 @@ pub fn new_content(
         plan.remove("requirepass");
         password = next_password(server, &plan)?;
     }
-    owned.extend(external_users::lines_to_write(server, &lines, &password));
+    owned.extend(external_users::lines_to_write(server, &lines, &password)?);
     rewrite(server, &plan, &owned)
 }
 

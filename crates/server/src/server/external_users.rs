@@ -1,7 +1,8 @@
 //! Chooses the `user` and `role` lines that a rewrite of the configuration file writes.
 //!
-//! A second definition of a name stops the next start, so a user or role from an included file is left out. If it was
-//! changed or deleted at run time, it is written nevertheless: a failed start is better than revived access.
+//! A second definition of a name stops the next start, so a user or role from an included file or an option is left
+//! out. If it was changed or deleted at run time, CONFIG REWRITE fails. A sentinel must save its state, so it writes the
+//! second definition: a failed start is better than access that is revived unnoticed.
 //!
 //! The default user is left out too if `requirepass` implies it. Its line would override a later edit of that directive.
 //!
@@ -70,17 +71,20 @@ pub fn note_changes(server: &mut Server, directive: &'static str, names: &[&[u8]
     }
 }
 
-/// The lines to write to the main file. Logs each conflict that the operator must resolve before the next start.
+/// The lines to write to the main file.
 ///
 /// `source_lines` are those that the next start reads. `next_password` is its `requirepass`.
+///
+/// # Errors
+/// On a server, if a user or role that is defined elsewhere was changed at run time.
 pub(super) fn lines_to_write(
     server: &mut Server,
     source_lines: &[SourceLine],
     next_password: &[u8],
-) -> Vec<Owned<'static>> {
+) -> Result<Vec<Owned<'static>>, String> {
     // If an ACL file is configured, the users are stored there instead.
     if !server.config.aclfile.is_empty() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
     let definitions: Vec<ExternalDefinition> = source_lines.iter().filter_map(external_definition).collect();
     let current = current_lines(server);
@@ -97,16 +101,6 @@ pub(super) fn lines_to_write(
     }
     for definition in &definitions {
         let key = (definition.directive, definition.name.clone());
-        let subject = format!("The {} '{}'", definition.directive, definition.name.escape_ascii());
-        let config_file = &server.identity.config_file;
-        let Some(path) = &definition.path else {
-            // The next start may rely on the rewritten file alone, so the line is written.
-            log::warning(&format!(
-                "{subject} is defined on the command line or standard input. Remove it there before the next start, \
-                 because {config_file} now holds the current users and roles"
-            ));
-            continue;
-        };
         let state = &server.ext().external_users;
         let is_untracked = state.has_lost_changes && !state.baseline.contains_key(&key);
         let may_have_changed = is_untracked || state.changed.contains(&key);
@@ -116,20 +110,25 @@ pub(super) fn lines_to_write(
             continue;
         }
         let change = if current.contains_key(&key) { "changed" } else { "deleted" };
-        if definition.directive == "user" {
-            lines.entry(key.clone()).or_insert_with(|| user_config_line(&blank_user(server, &definition.name)));
-        }
-        let effect = if lines.contains_key(&key) {
-            format!("the next start will fail, because {config_file} now defines it too")
-        } else {
-            "it will exist again after the next start".to_owned()
+        let source = match &definition.path {
+            Some(path) => format!("the included file {}", String::from_utf8_lossy(path)),
+            None => "the command line or standard input".to_owned(),
         };
-        let path = String::from_utf8_lossy(path);
-        log::warning(&format!(
-            "{subject} was {change} at run time. Remove it from the included file {path}, or {effect}"
-        ));
+        let conflict = format!(
+            "The {} '{}' was {change} at run time, but the next start reads its old definition from {source}. Make the \
+             same change there, or remove it there",
+            definition.directive,
+            definition.name.escape_ascii()
+        );
+        if server.sentinel.is_none() {
+            return Err(conflict);
+        }
+        if definition.directive == "user" {
+            lines.entry(key).or_insert_with(|| user_config_line(&blank_user(server, &definition.name)));
+        }
+        log::warning(&format!("{conflict}. The next start fails while {} defines it too", server.identity.config_file));
     }
-    vec![lines_of("role", &lines), lines_of("user", &lines)]
+    Ok(vec![lines_of("role", &lines), lines_of("user", &lines)])
 }
 
 fn external_definition(line: &SourceLine) -> Option<ExternalDefinition> {
