@@ -59,6 +59,7 @@ RUN cd /usr/local/bin && chmod 755 container-cli container-nc && ln -s container
 RUN ln -sf bash /bin/sh && ln -s bash /bin/ash
 # A new volume starts empty, and any user can write to it. Valkey's image has the second directory for Unix sockets.
 RUN find /data -mindepth 1 -delete && install -d -m 1777 -o 999 -g 999 /data /run/valkey
+# Like the images that it replaces, this one serves any client unless a password is set. So do its sentinels.
 ENV RUSSET_DEFAULT_PROTECTED_MODE=no
 # Some builders discard changes to a directory after it is declared a volume.
 VOLUME /data
@@ -67,8 +68,6 @@ CMD ["redis-server"]
 
 # The last stage is the default target.
 FROM common AS non-root
-# Clients come from outside the container.
-RUN sed -i 's/^#protected-mode yes$/protected-mode no/' /etc/russet/russet.conf
 # Kubernetes can verify `runAsNonRoot` only for a numeric user.
 USER 999
 VOLUME /data

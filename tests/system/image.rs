@@ -5,7 +5,7 @@ use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -54,12 +54,32 @@ impl Image {
         self.root.join(name)
     }
 
-    /// A command with the image's `PATH` and working directory.
+    /// A command with the drop-in image's variables and working directory.
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(words[0]);
         command.args(&words[1..]).current_dir(self.path("data"));
         command.env_clear().env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()));
+        command.env("RUSSET_DEFAULT_PROTECTED_MODE", "no");
         command
+    }
+
+    /// A shell script in the default image.
+    fn default_script(&self, script: &str) -> Command {
+        let mut command = self.command(&["bash", "-c", script]);
+        command.env_remove("RUSSET_DEFAULT_PROTECTED_MODE");
+        command
+    }
+
+    /// Runs a command that must exit without starting a server, and returns its error message.
+    fn refusal(&self, mut command: Command) -> String {
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the command runs");
+        wait_until("the command exits or listens", || {
+            child.try_wait().expect("a status").is_some() || TcpStream::connect(("127.0.0.1", self.port)).is_ok()
+        });
+        child.kill().expect("the command has exited or is killed");
+        let output = child.wait_with_output().expect("the output");
+        assert_eq!(output.status.code(), Some(1), "{command:?}");
+        String::from_utf8(output.stderr).expect("UTF-8")
     }
 
     fn start(&self, mut command: Command) -> ServerProcess {
@@ -105,6 +125,113 @@ impl Drop for Image {
     fn drop(&mut self) {
         // A failure only leaves files in the temporary directory.
         let _ = fs::remove_dir_all(&self.root);
+    }
+}
+
+#[test]
+fn the_default_image_refuses_to_start_until_access_is_configured() {
+    let image = Image::new();
+    for script in [
+        "exec container-start",
+        "exec container-start russet --appendonly yes",
+        "exec redis-server --requirepass ''",
+        "exec container-start --user app on '>secret'",
+        "exec container-start - <<<'maxmemory 1gb'",
+        "RUSSET_REQUIREPASS= RUSSET_MASTERAUTH=secret exec container-start",
+        "{ cat ../russet.conf; echo '# requirepass secret'; } >../own.conf; exec container-start ../own.conf",
+    ] {
+        let message = image.refusal(image.default_script(script));
+        for part in ["has no password", "RUSSET_REQUIREPASS_FILE", "--protected-mode no"] {
+            assert!(message.contains(part), "{script}: {message}");
+        }
+    }
+    assert_eq!(fs::read_dir(image.path("data")).expect("the data directory").count(), 0);
+}
+
+#[test]
+fn the_default_image_starts_with_a_password_a_deciding_file_or_protected_mode() {
+    let cases = [
+        ("exec container-start --requirepass secret", "NOAUTH"),
+        ("exec container-start '--requirepass secret'", "NOAUTH"),
+        ("exec container-start --user default on '>secret'", "NOAUTH"),
+        ("exec container-start - <<<'requirepass secret'", "NOAUTH"),
+        ("VALKEY_EXTRA_FLAGS='--requirepass secret' exec container-start", "NOAUTH"),
+        ("echo 'user default off' >acl; exec container-start --aclfile acl", "NOAUTH"),
+        ("echo 'requirepass secret' >own; exec container-start --include own", "NOAUTH"),
+        ("echo ' REQUIREPASS secret' >>../russet.conf; exec container-start", "NOAUTH"),
+        ("echo 'user default off' >>../russet.conf; exec container-start", "NOAUTH"),
+        (
+            r"{ printf '\xef\xbb\xbfrequirepass a\n'; cat ../russet.conf; } >own.conf; exec container-start own.conf",
+            "NOAUTH",
+        ),
+        (
+            r#"echo 'user = ["default off"]' >own.toml; exec container-start own.toml $(sed s/^/--/ ../russet.conf)"#,
+            "NOAUTH",
+        ),
+        ("exec redis-server <(cat ../russet.conf; echo 'requirepass secret')", "NOAUTH"),
+        ("echo 'protected-mode yes' >>../russet.conf; exec container-start", "PONG"),
+        ("exec container-start --protected-mode yes", "PONG"),
+        ("exec container-start --protected-mode no", "PONG"),
+        ("exec container-start --sentinel ../russet.conf", "PONG"),
+    ];
+    for (script, reply) in cases {
+        let image = Image::new();
+        let _server = image.start(image.default_script(script));
+        assert!(image.ask("PING").contains(reply), "{script}");
+    }
+}
+
+#[test]
+fn secrets_from_the_environment_reach_the_server_but_not_the_process_list() {
+    let password = "a \"quoted\" \\ $pässword\nport 1";
+    for script in [
+        "RUSSET_REQUIREPASS=$SECRET exec container-start",
+        "RUSSET_REQUIREPASS=$SECRET exec container-start --save",
+        "RUSSET_REQUIREPASS=$SECRET exec docker-entrypoint.sh redis-server",
+        "RUSSET_REQUIREPASS=$SECRET exec redis-server - <<<'requirepass overridden'",
+        "RUSSET_REQUIREPASS=$SECRET exec container-start valkey-sentinel ../russet.conf",
+        "RUSSET_REQUIREPASS=$SECRET exec container-start ../russet.conf --sentinel",
+        r#"printf '\xef\xbb\xbf%s\r\n' "$SECRET" >../secret; RUSSET_REQUIREPASS_FILE=../secret exec container-start"#,
+    ] {
+        let image = Image::new();
+        // The server would otherwise replace its arguments with a title.
+        let config = format!("bind 127.0.0.1\nport {}\nset-proc-title no\n", image.port);
+        fs::write(image.path("russet.conf"), config).expect("the configuration");
+        let mut command = image.default_script(script);
+        command.env("SECRET", password);
+        let server = image.start(command);
+        assert!(image.ask("PING").contains("NOAUTH"), "{script}");
+        assert_eq!(image.connect().ask(&["AUTH", password]).show(), "+OK", "{script}");
+        let arguments = fs::read_to_string(format!("/proc/{}/cmdline", server.id())).expect("the arguments");
+        assert!(!arguments.contains("requirepass"), "{script}: {arguments}");
+    }
+}
+
+#[test]
+fn a_container_with_all_secrets_is_healthy() {
+    let image = Image::new();
+    let variables = "RUSSET_REQUIREPASS=first RUSSET_MASTERAUTH=second RUSSET_CLUSTER_BUS_SECRET=0123456789abcdef";
+    let server = image.start(image.default_script(&format!("{variables} exec container-start")));
+    let mut connection = image.connect();
+    assert!(connection.ask_inline("AUTH first").contains("OK"));
+    for (directive, value) in [("masterauth", "second"), ("cluster-bus-secret", "0123456789abcdef")] {
+        assert_eq!(connection.ask(&["CONFIG", "GET", directive]).texts(), [directive, value]);
+    }
+    stdout_of(Command::new(format!("{SCRIPTS}/container-health")).arg(server.id().to_string()));
+}
+
+#[test]
+fn no_server_starts_without_the_secret_that_a_variable_names() {
+    let image = Image::new();
+    fs::write(image.path("empty"), "\n").expect("a file");
+    for (variables, cause) in [
+        ("RUSSET_REQUIREPASS_FILE=../missing", "cannot read ../missing"),
+        ("RUSSET_REQUIREPASS_FILE=../empty", "is empty"),
+        ("RUSSET_REQUIREPASS_FILE=../empty RUSSET_REQUIREPASS=secret", "Set only one"),
+    ] {
+        let script = format!("{variables} exec {DROP_IN_ENTRY_POINT}");
+        let message = image.refusal(image.command(&["sh", "-c", &script]));
+        assert!(message.contains(cause), "{message}");
     }
 }
 
@@ -167,7 +294,7 @@ fn valkey_extra_flags_reach_a_sentinel_but_no_tool() {
 #[test]
 fn every_source_of_configuration_overrides_the_default_of_protected_mode() {
     let cases = [
-        ("", "exec valkey-server ../russet.conf", "yes"),
+        ("", "exec russet ../russet.conf", "yes"),
         ("no", "exec valkey-server ../russet.conf", "no"),
         ("no", "exec valkey-server", "no"),
         ("no", "exec valkey-server --protected-mode yes", "yes"),
@@ -188,11 +315,7 @@ fn every_source_of_configuration_overrides_the_default_of_protected_mode() {
 #[test]
 fn config_rewrite_keeps_protected_mode_where_it_is_not_the_default() {
     let image = Image::new();
-    let start = || {
-        let mut command = image.command(&["valkey-server", "../russet.conf"]);
-        command.env("RUSSET_DEFAULT_PROTECTED_MODE", "no");
-        image.start(command)
-    };
+    let start = || image.start(image.command(&["valkey-server", "../russet.conf"]));
     let server = start();
     assert!(image.ask("CONFIG SET protected-mode yes").contains("OK"));
     assert!(image.ask("CONFIG REWRITE").contains("OK"));
