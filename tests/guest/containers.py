@@ -2,9 +2,11 @@
 
 import json
 import re
+import secrets
 import shlex
 import unittest
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from machine import MB, call, field, run, wait_for, wait_for_field
@@ -14,6 +16,9 @@ PORT = 6379
 ADDRESS = f"-h 127.0.0.1 -p {PORT}"
 CLUSTER_PORTS = range(7000, 7006)
 COMPOSE = "docker compose --profile cluster"
+# The guest has no network device.
+OPEN = "--protected-mode no"
+COMPOSE_PASSWORD = secrets.token_hex(32)
 PREBUILT_STAGE = """FROM scratch AS build
 COPY prebuilt/usr/bin/russet /russet
 COPY prebuilt/usr/share/doc/russet/LICENSE-* prebuilt/usr/share/doc/russet/THIRD-PARTY-NOTICES /licenses/
@@ -53,11 +58,19 @@ class Containers(ServerTestCase):
     @classmethod
     def setUpClass(cls) -> None:
         run("docker build -t russet .")
+        Path(".env").write_text(f"RUSSET_PASSWORD={COMPOSE_PASSWORD}\nRUSSET_BUS_SECRET={secrets.token_hex(32)}\n")
 
-    def test_the_default_image_runs_as_user_999_and_keeps_protected_mode_for_other_files(self) -> None:
+    def test_the_default_image_needs_a_password_and_reads_it_from_a_file(self) -> None:
+        self.assertIn("has no password", run("! docker run --rm russet 2>&1"))
+        run("echo secret >password; chmod 644 password")
+        self.start("--read-only -v ./password:/password -e RUSSET_REQUIREPASS_FILE=/password russet")
+        self.assertRaisesRegex(ReplyError, "NOAUTH", call, PORT, "PING")
+        self.assertEqual(run(f"docker exec server russet cli {ADDRESS} --password-file /password PING"), "PONG")
+        run("docker exec server container-health")
+
+    def test_the_default_image_runs_as_user_999_and_keeps_protected_mode_without_its_entry_point(self) -> None:
         self.assertEqual(run("docker inspect --format '{{.Config.User}}' russet"), "999")
-        run("install -m 644 /dev/null empty.conf")
-        self.start("-v ./empty.conf:/own.conf russet /own.conf")
+        self.start("--entrypoint russet russet /etc/russet/russet.conf")
         self.assertEqual(server_user(), "999:999")
         self.assertRaisesRegex(ReplyError, "DENIED", call, PORT, "PING")
 
@@ -70,7 +83,7 @@ class Containers(ServerTestCase):
         self.assertEqual(run(f"docker exec -e VALKEYCLI_AUTH=secret server valkey-cli {ADDRESS} PING"), "PONG")
 
     def test_a_volume_keeps_a_full_cache_under_a_memory_limit(self) -> None:
-        arguments = "--memory 256m -v data:/data russet --maxmemory 60% --maxmemory-policy allkeys-lru"
+        arguments = f"--memory 256m -v data:/data russet {OPEN} --maxmemory 60% --maxmemory-policy allkeys-lru"
         self.start(arguments)
         self.assertEqual(field(PORT, "process_memory_limit"), str(256 * MB))
         with closing(Client(PORT)) as client:
@@ -83,7 +96,7 @@ class Containers(ServerTestCase):
         wait_for_field(PORT, "maxmemory", 300 * MB)
 
     def test_the_warning_about_a_root_owned_volume_names_the_remedy(self) -> None:
-        self.start("-v ./root-owned:/data russet")
+        self.start(f"-v ./root-owned:/data russet {OPEN}")
         remedy = re.search(r"/data is not writable.*(chown -R \d+)", run("docker logs server"))
         assert remedy, "the log has no warning"
         run(f"{remedy[1]} root-owned")
@@ -92,23 +105,24 @@ class Containers(ServerTestCase):
 
     def test_any_user_can_run_the_image(self) -> None:
         run("install -d -o 1234 user-owned")
-        self.start("--user 1234 -v ./user-owned:/data russet redis-server --appendonly yes")
+        self.start(f"--user 1234 -v ./user-owned:/data russet redis-server {OPEN} --appendonly yes")
         run("docker exec server container-health")
         self.assertIn("Three masters", run("docker exec server russet-cluster || true"))
         self.stop()
         self.assertTrue(Path("user-owned/appendonlydir").exists())
 
     def test_the_health_check_finds_the_server_behind_an_init_process(self) -> None:
-        self.start("--init russet --port 6400", container_port=6400)
+        self.start("--init -e RUSSET_REQUIREPASS=secret russet --port 6400", container_port=6400)
         run("docker exec server container-health")
         self.stop()
 
     def test_compose_keeps_the_data_of_one_server(self) -> None:
         self.addCleanup(run, "docker compose down --volumes")
         run("docker compose up --wait")
-        call(PORT, "SET", "key", "value")
+        self.assertRaisesRegex(ReplyError, "NOAUTH", call, PORT, "PING")
+        compose_call(PORT, "SET", "key", "value")
         run("docker compose down; docker compose up --wait")
-        self.assertEqual(call(PORT, "GET", "key"), b"value")
+        self.assertEqual(compose_call(PORT, "GET", "key"), b"value")
 
     def test_the_compose_cluster_fails_over_and_restarts(self) -> None:
         Path("compose.override.yaml").write_text(emulation_overrides())
@@ -116,16 +130,17 @@ class Containers(ServerTestCase):
         self.start_cluster()
         # The key `b` is in the first master's slots.
         with closing(Client(7000)) as client:
+            client.call("AUTH", COMPOSE_PASSWORD)
             self.assertEqual(client.pipeline([("SET", "b", "value"), ("WAIT", 1, 60_000)]), [b"OK", 1])
-        replica = next(port for port in CLUSTER_PORTS if field(port, "master_port") == "7000")
+        replica = next(port for port in CLUSTER_PORTS if compose_reports(port, "master_port:7000", "INFO"))
         run(f"{COMPOSE} kill node-7000")
-        wait_for("the failover", lambda: call(replica, "GET", "b") == b"value")
+        wait_for("the failover", lambda: compose_call(replica, "GET", "b") == b"value")
         run(f"{COMPOSE} start node-7000")
-        wait_for_field(7000, "master_link_status", "up")
+        wait_for("the sync", lambda: compose_reports(7000, "master_link_status:up", "INFO"))
 
         run(f"{COMPOSE} down")
         self.start_cluster()
-        self.assertEqual(run("redis-cli -c -p 7000 GET b"), "value")
+        self.assertEqual(run(f"REDISCLI_AUTH={COMPOSE_PASSWORD} redis-cli -c -h 127.0.0.1 -p 7000 GET b"), "value")
 
     def test_the_manuals_server_needs_its_password_and_follows_its_limit(self) -> None:
         self.addCleanup(run, "docker rm --force russet; docker volume rm russet-data")
@@ -158,7 +173,7 @@ class Containers(ServerTestCase):
         creator = run(f"{COMPOSE} ps --all --quiet cluster")
         self.assertEqual(run(f"docker wait {creator}"), "0", run(f"docker logs {creator}"))
         for port in CLUSTER_PORTS:
-            wait_for_field(port, "cluster_state", "ok", "CLUSTER INFO")
+            wait_for("the cluster", partial(compose_reports, port, "cluster_state:ok", "CLUSTER", "INFO"))
 
 
 class DropIn(ServerTestCase):
@@ -283,6 +298,19 @@ def is_serving(port: int) -> bool:
         return field(port, "loading") == "0"
     except ReplyError as error:
         return "NOAUTH" in str(error) or "DENIED" in str(error)
+
+
+def compose_call(port: int, *words: str) -> object:
+    """Sends a command to a server of compose.yaml, with its password."""
+    with closing(Client(port)) as client:
+        client.call("AUTH", COMPOSE_PASSWORD)
+        return client.call(*words)
+
+
+def compose_reports(port: int, line: str, *command: str) -> bool:
+    reply = compose_call(port, *command)
+    assert isinstance(reply, bytes)
+    return line in reply.decode().splitlines()
 
 
 def server_user() -> str:
