@@ -37,8 +37,8 @@ fi
 %post
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
-  # Instances of russet@ may be nodes of one cluster, which must restart one at a time.
-  systemctl try-restart russet.service russet-sentinel.service russet-relay.service ||
+  # A server or sentinel restarts only if the new program accepts its configuration.
+  systemctl try-restart $(/usr/lib/russet/check-services) russet-relay.service ||
     echo 'The restart failed; see journalctl.' >&2
 fi
 [ "$1" != 1 ] || echo 'Start the server with: systemctl enable --now russet'

@@ -58,6 +58,13 @@ class Units(unittest.TestCase):
         run("systemctl restart russet@second")
         self.assert_state_is_kept()
 
+    def test_an_upgrade_leaves_a_server_running_that_could_not_start_again(self) -> None:
+        before = process_ids()
+        run("echo 'cluster-enabled yes' >>/etc/russet/russet.conf")
+        output = run("apt-get install -y -o Dpkg::Options::=--force-confold ./upgrade.deb 2>&1")
+        self.assertIn("russet.service keeps running", output)
+        self.assertEqual([unit for unit, pid in process_ids().items() if pid != before[unit]], ["russet-sentinel"])
+
     def test_removal_stops_the_units_and_keeps_the_data(self) -> None:
         self.assertEqual(unit_property("russet-backup.timer", "UnitFileState"), "disabled")
         run("systemctl enable --now russet-backup.timer")

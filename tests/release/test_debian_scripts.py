@@ -21,6 +21,8 @@ class MaintainerScripts(unittest.TestCase):
             (self.root / "etc/russet" / name).touch()
         for name in "chmod", "chown", "groupadd", "install", "systemctl", "useradd":
             self.add_program(name, f'echo "{name} $*"')
+        # tests/system/package.rs tests this script.
+        self.add_program("check-services", "echo russet.service")
 
     def add_program(self, name: str, body: str) -> None:
         path = self.root / "usr/sbin" / name
@@ -30,6 +32,7 @@ class MaintainerScripts(unittest.TestCase):
     def run_script(self, name: str, *arguments: str) -> str:
         """Returns the calls of the stubs."""
         script = re.sub(r" (?=/(etc|run|var)/)", f" {self.root}", (SCRIPTS / name).read_text())
+        script = script.replace("/usr/lib/russet/", "")
         environment = {
             "PATH": f"{self.root}/usr/sbin:{os.environ['PATH']}",
             "DPKG_ROOT": str(self.root),

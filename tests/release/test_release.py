@@ -58,7 +58,7 @@ class Artifacts(unittest.TestCase):
 
     def test_every_package_has_the_licenses_and_the_backup_units(self) -> None:
         names = ["LICENSE-APACHE", "LICENSE-MIT", "THIRD-PARTY-NOTICES", "russet-bucket", "russet-scheduled-backup"]
-        names += ["russet-backup.service", "russet-backup-upload.service", "russet-backup.timer"]
+        names += ["russet-backup.service", "russet-backup-upload.service", "russet-backup.timer", "check-services"]
         for suffix, command in {".tar.gz": "tar -tf", ".deb": "dpkg-deb -c", ".rpm": "rpm -qlp"}.items():
             listing = run(*command.split(), self.file(suffix))
             for name in names:
@@ -122,8 +122,8 @@ class Artifacts(unittest.TestCase):
         path = "etc/needrestart/conf.d/russet.conf"
         self.assertIn(f"/{path}\n", (root / "DEBIAN/conffiles").read_text())
         # The file is Perl, and maps the patterns of units to whether needrestart may restart them.
-        script = 'do $ARGV[0]; print join " ", %{$nrconf{override_rc}}'
-        self.assertEqual(run("perl", "-e", script, root / path), "(?^:^russet@) 0")
+        script = 'do $ARGV[0]; print $nrconf{override_rc}{"(?^:^russet@)"}'
+        self.assertEqual(run("perl", "-e", script, root / path), "0")
 
     def test_the_chart_names_the_published_image(self) -> None:
         images = re.findall(r'image: "(.*)"', run("helm", "template", self.file(".tgz")))

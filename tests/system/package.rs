@@ -5,12 +5,13 @@
 mod build_script;
 
 use std::io::{Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::executable::write_executable;
-use crate::info;
 use crate::server::Server;
+use crate::{environment, info};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PROGRAM: &str = env!("CARGO_BIN_EXE_russet");
@@ -71,6 +72,7 @@ fn check_installed(root: &Path) {
     for file in ["usr/lib/systemd/system/russet-relay.service", "usr/share/man/man1/russet-sentinel-relay.1.gz"] {
         assert!(root.join(file).is_file(), "{file}");
     }
+    run(Command::new("test").arg("-x").arg(root.join("usr/lib/russet/check-services")));
     let links = root.join("usr/lib/russet/bin");
     let version = run(Command::new(links.join("redis-server")).arg("--version"));
     assert!(version.starts_with("Redis server v="), "{version}");
@@ -127,6 +129,149 @@ fn the_package_configures_without_its_configuration_file() {
     assert!(folder.0.join("var/lib/russet").is_dir());
 }
 
+/// A machine on which a package is upgraded. A mock of systemctl reports its units, and logs their restarts.
+struct Machine(Folder);
+
+/// Each running unit is a directory, with a file for each property.
+const SYSTEMCTL: &str = r#"#!/bin/sh
+case $1 in
+  list-units) ls "$MACHINE/units" | sed 's/$/ loaded active running Russet/' ;;
+  show) cat "$MACHINE/units/$4/${3#--property=}" 2>/dev/null || echo ;;
+  try-restart) shift; printf '%s\n' "$@" >>"$MACHINE/restarted" ;;
+esac
+"#;
+
+impl Machine {
+    /// Records a skip unless the test runs as root.
+    fn new(name: &str) -> Option<Machine> {
+        let folder = Folder::new(name);
+        if folder.0.metadata().expect("the directory").uid() != 0 {
+            environment::skip("the packages' scripts need root");
+            return None;
+        }
+        // The units' user may have no access to the checkout, so the program is not a symbolic link.
+        let script = r#"
+            chmod 755 .
+            mkdir -m 755 bin
+            mkdir -p units run/systemd/system var/lib
+            ln "$1" bin/russet 2>/dev/null || cp "$1" bin/russet
+            chmod 755 bin/russet
+            for name in groupadd useradd chown; do ln -s /bin/true bin/$name; done
+            ln -s systemctl bin/deb-systemd-invoke"#;
+        run(Command::new("sh").args(["-ec", script, "sh", PROGRAM]).current_dir(&folder.0));
+        write_executable(folder.0.join("bin/systemctl"), SYSTEMCTL);
+        Some(Machine(folder))
+    }
+
+    /// Adds or replaces a running unit. `options` follow the name of its configuration file.
+    fn set_unit(&self, unit: &str, config: &str, options: &str) {
+        let root = self.0.0.display();
+        self.write(&format!("{unit}.conf"), config, 0o644);
+        let command = format!("{root}/bin/russet {root}/{unit}.conf {options} --supervised systemd --daemonize no");
+        let start = format!("{{ path={root}/bin/russet ; argv[]={command} ; ignore_errors=no ; pid=1 ; status=0/0 }}");
+        std::fs::create_dir_all(self.0.0.join(format!("units/{unit}.service"))).expect("a directory");
+        for (property, value) in [("ExecStart", &*start), ("User", "nobody"), ("WorkingDirectory", &root.to_string())] {
+            self.write(&format!("units/{unit}.service/{property}"), value, 0o644);
+        }
+    }
+
+    fn write(&self, name: &str, content: &str, mode: u32) {
+        let path = self.0.0.join(name);
+        std::fs::write(&path, format!("{content}\n")).expect("a file");
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("the file's mode");
+    }
+
+    /// Checks that both packages and needrestart restart exactly these servers. Returns the packages' message.
+    #[track_caller]
+    fn assert_restarts(&self, units: &[&str]) -> String {
+        let expected: Vec<String> = units.iter().map(|unit| format!("{unit}.service")).collect();
+        let spec = self.packaged("russet.spec");
+        let (_, post) = spec.split_once("\n%post\n").expect("the scriptlet");
+        let (post, _) = post.split_once("\n%").expect("the next section");
+        let [debian, rpm] = [(&*self.packaged("postinst"), "configure"), (post, "2")].map(|(script, action)| {
+            self.write("restarted", "", 0o644);
+            let output = self.command("sh").args(["-c", script, "sh", action, "0.1.0"]).output().expect("a shell");
+            assert!(output.status.success(), "{output:?}");
+            let restarted = std::fs::read_to_string(self.0.0.join("restarted")).expect("the mock's log");
+            let mut restarted: Vec<&str> = restarted.split_whitespace().collect();
+            assert_eq!(restarted.pop(), Some("russet-relay.service"));
+            restarted.sort_by_key(|unit| unit.len());
+            assert_eq!(restarted, expected, "{output:?}");
+            String::from_utf8(output.stderr).expect("UTF-8")
+        });
+        assert_eq!(debian, rpm);
+
+        // needrestart evaluates the file, and restarts a unit unless a pattern maps it to 0.
+        let query =
+            r#"print join " ", grep { my $unit = $_; !grep { $unit =~ $_ } keys %{$nrconf{override_rc}} } @ARGV"#;
+        let mut perl = self.command("perl");
+        perl.args(["-e", &self.packaged("needrestart.conf"), "-e", query]);
+        perl.args(["russet.service", "russet-sentinel.service", "russet@node.service"]);
+        assert_eq!(run(&mut perl), expected.join(" "));
+        debian
+    }
+
+    /// A file of deploy/packaging, with the paths of this machine.
+    fn packaged(&self, name: &str) -> String {
+        let mut text = std::fs::read_to_string(format!("{ROOT}/deploy/packaging/{name}")).expect("the file");
+        for dir in ["/etc/", "/var/", "/run/"] {
+            text = text.replace(dir, &format!(".{dir}"));
+        }
+        text.replace("/usr/lib/russet/", &format!("'{ROOT}/deploy/packaging'/"))
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let root = &self.0.0;
+        let mut command = Command::new(program);
+        command.current_dir(root).env("MACHINE", root);
+        command.env("PATH", format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", root.display()));
+        command
+    }
+}
+
+#[test]
+fn an_upgrade_restarts_only_the_services_that_would_start_again() {
+    let Some(machine) = Machine::new("upgrade") else { return };
+    let sentinel = "sentinel monitor mymaster 127.0.0.1 6379 2\nsentinel auth-pass mymaster secret";
+    let open_bus = "cluster-enabled yes";
+    machine.set_unit("russet", "maxmemory 1gb", "");
+    machine.set_unit("russet-sentinel", &format!("{sentinel}\nrequirepass secret"), "--sentinel");
+    machine.set_unit("russet@node", "port 6380", "");
+    assert_eq!(machine.assert_restarts(&["russet", "russet-sentinel"]), "");
+
+    machine.set_unit("russet", open_bus, "");
+    let message = machine.assert_restarts(&["russet-sentinel"]);
+    for part in ["russet.service keeps running", "cluster-bus-port-protected-mode", "systemctl restart russet.service"]
+    {
+        assert!(message.contains(part), "{message}");
+    }
+
+    machine.set_unit("russet-sentinel", sentinel, "--sentinel");
+    machine.set_unit("russet@node", open_bus, "");
+    let message = machine.assert_restarts(&[]);
+    for unit in ["russet", "russet-sentinel", "russet@node"] {
+        assert!(message.contains(&format!("{unit}.service keeps running")), "{message}");
+    }
+}
+
+#[test]
+fn an_upgrade_checks_a_service_with_its_options_user_and_directory() {
+    let Some(machine) = Machine::new("unit") else { return };
+    machine.set_unit("russet", "cluster-enabled yes", "--save  --bind 127.0.0.1 -::1");
+    machine.assert_restarts(&["russet"]);
+    for options in ["--cluster-enabled yes", "$OPTIONS"] {
+        machine.set_unit("russet", "", options);
+        machine.assert_restarts(&[]);
+    }
+
+    machine.set_unit("russet", "include relative.conf", "");
+    machine.write("relative.conf", "maxmemory 1gb", 0o640);
+    assert!(machine.assert_restarts(&[]).contains("Permission denied"));
+    let group = machine.0.0.join("relative.conf").metadata().expect("the file").gid();
+    machine.write("units/russet.service/SupplementaryGroups", &group.to_string(), 0o644);
+    machine.assert_restarts(&["russet"]);
+}
+
 /// What the image's first process would execute for these arguments.
 fn started_for(arguments: &[&str]) -> String {
     started_with(&[], arguments)
@@ -141,6 +286,8 @@ fn started_with(variables: &[(&str, &str)], arguments: &[&str]) -> String {
     let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new(format!("{ROOT}/deploy/packaging/container-start"));
     command.args(arguments).env("PATH", path).envs(variables.iter().copied());
+    // `image.rs` tests the check for a password.
+    command.env("RUSSET_DEFAULT_PROTECTED_MODE", "no");
     run(&mut command).trim_end().to_owned()
 }
 
@@ -163,9 +310,6 @@ fn a_container_adds_options_to_its_configuration() {
     let window = [("RUSSET_CLUSTER_FAILBACK_WINDOW", "7000")];
     assert_eq!(started_with(&window, &["/my.conf"]), "russet /my.conf --cluster-failback-window 7000");
     assert_eq!(started_with(&window, &["cli", "PING"]), "russet cli PING");
-    // The image changes this line of the sample.
-    let sample = std::fs::read_to_string(format!("{ROOT}/config/russet.conf")).expect("the sample");
-    assert!(sample.lines().any(|line| line == "#protected-mode yes"));
 }
 
 #[test]
