@@ -95,7 +95,7 @@ auth:
   # A Secret whose key password.conf sets requirepass, masterauth and cluster-bus-secret.
   existingSecret: ""
   # ACL users, each with `password` or `passwordHash` (SHA-256 in hex). A change causes a rolling restart.
-  #   shop: { password: secret, rules: "~shop:* &shop:* +@all -@admin" }
+  #   shop: { passwordHash: HASH, rules: "~shop:* &shop:* +@all -@admin" }
   users: {}
 
 tls:

@@ -30,7 +30,7 @@ spec: {{- $spec }}
             - --wait=300
             - --yes
             {{- range until (include "russet.podCount" . | int) }}
-            - {{ $name }}-{{ . }}.{{ $name }}-nodes:6379
+            - {{ $name }}-{{ . }}.{{ include "russet.domain" $ }}:6379
             {{- end }}
           resources:
             requests: { cpu: 50m, memory: 32Mi }
