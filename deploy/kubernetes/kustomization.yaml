@@ -1,4 +1,5 @@
-# `kubectl apply -k deploy/kubernetes`: six nodes, of which three are masters. Set the image and password.conf first.
+# `kubectl apply -k deploy/kubernetes`: six nodes, of which three are masters. Set the image first, and generate
+# password.conf as "Plain manifests" in docs/operations/kubernetes.md shows.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

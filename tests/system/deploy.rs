@@ -100,12 +100,12 @@ fn run_job_and_probe(resources: &Value, dir: PathBuf, config: &str, secret: &str
 fn the_manifests_form_a_cluster() {
     let files = ["cluster.yaml", "create.yaml", "network-policy.yaml"].map(kubernetes);
     check_schemas(&files, 6);
-    let read = |name| std::fs::read_to_string(kubernetes(name)).expect("a file");
-    let secret = read("password.conf").replace("change-me\n", "\"a quoted password\"\n");
-    run_job_and_probe(&resources(&files), private_dir("manifests"), &read("russet.conf"), &secret);
+    let config = std::fs::read_to_string(kubernetes("russet.conf")).expect("a file");
+    let secret = "requirepass \"a password\"\nmasterauth \"a password\"\ncluster-bus-secret 0123456789abcdef\n";
+    run_job_and_probe(&resources(&files), private_dir("manifests"), &config, secret);
 }
 
-fn has_tool(variable: &str) -> bool {
+pub(crate) fn has_tool(variable: &str) -> bool {
     let is_set = environment::text(variable).is_some_and(|path| !path.is_empty());
     if !is_set {
         environment::skip(&format!("{variable} is not set; scripts/test --extended installs this tool"));
@@ -119,8 +119,15 @@ fn helm(action: &str, values: &str) -> Command {
     command
 }
 
-/// Runs a scenario of `chart/scenarios.py`. Its network, mounts and processes end with its namespaces.
+/// Runs a scenario of `chart/scenarios.py`.
 fn operate_chart(scenario: &str) {
+    if has_tool("RUSSET_TEST_HELM") && has_tool("RUSSET_TEST_PROMETHEUS") {
+        run_in_namespaces("scenarios.py", scenario);
+    }
+}
+
+/// Runs a scenario of a script in `chart`. Its network, mounts and processes end with its namespaces.
+pub(crate) fn run_in_namespaces(script: &str, scenario: &str) {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
@@ -129,10 +136,8 @@ fn operate_chart(scenario: &str) {
     if !unshare().args(["ip", "link"]).output().is_ok_and(|output| output.status.success()) {
         return environment::skip("network namespaces need root, unshare and ip");
     }
-    if has_tool("RUSSET_TEST_HELM") && has_tool("RUSSET_TEST_PROMETHEUS") {
-        let script = ["-B", "tests/system/chart/scenarios.py", env!("CARGO_BIN_EXE_russet"), scenario];
-        stdout_of(unshare().arg(python().get_program()).args(script));
-    }
+    let arguments = ["-B", &format!("tests/system/chart/{script}"), env!("CARGO_BIN_EXE_russet"), scenario];
+    stdout_of(unshare().arg(python().get_program()).args(arguments));
 }
 
 #[test]
@@ -556,10 +561,8 @@ fn check_schemas(files: &[PathBuf], resource_count: usize) {
 
 #[test]
 fn six_new_nodes_become_a_cluster_once_and_are_ready() {
-    // The password file of the manifests, without its comments, as an editor on Windows saves it.
-    let original = std::fs::read_to_string(kubernetes("password.conf")).expect("a file");
-    let mut lines: Vec<&str> = original.lines().filter(|line| !line.starts_with('#')).collect();
-    lines.sort_by_key(|line| !line.starts_with("requirepass"));
+    // The password file of the manifests, as an editor on Windows saves it.
+    let lines = ["requirepass secret", "masterauth secret", "cluster-bus-secret 0123456789abcdef"];
     let password = private_dir("scripts").join("password.conf").display().to_string();
     std::fs::write(&password, format!("\u{feff}{}\r\n", lines.join("\r\n"))).expect("a file");
     let options = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--include", &password];
@@ -586,7 +589,7 @@ fn a_sentinel_of_the_chart_finds_the_password_after_a_byte_order_mark() {
     for (name, content) in [
         ("sentinel.conf", "sentinel monitor cache 10.0.0.1 6379 2\n"),
         ("node/sentinel.conf", ""),
-        ("secret/password.conf", "\u{feff}masterauth secret\r\n"),
+        ("secret/password.conf", "\u{feff}masterauth secret\r\nrequirepass secret\r\n"),
     ] {
         std::fs::write(dir.join(name), content).expect("a file");
     }
