@@ -11,6 +11,7 @@ acknowledgement, and it is missing at the end of the round. Requires root.
 import binascii
 import itertools
 import json
+import secrets
 import subprocess
 import time
 from argparse import ArgumentParser, Namespace
@@ -142,10 +143,13 @@ def run(args: Namespace) -> None:
 def start_cluster(
     args: Namespace, program: Program, zones: list[Zone], shard_count: int, mode: str
 ) -> Iterator[Cluster]:
+    # Valkey has no bus secret.
+    bus_options = ["--cluster-bus-secret", secrets.token_hex(32), "--cluster-bus-require-auth", "yes"]
+    common = [*NODE_OPTIONS, *bus_options] if program is args.binary else NODE_OPTIONS
     with ExitStack() as stack:
         addresses = []
         for port, zone in zip(range(FIRST_PORT, FIRST_PORT + 2 * shard_count), itertools.cycle(zones)):
-            words = [*NODE_OPTIONS, *MODES[mode], "--availability-zone", zone.name]
+            words = [*common, *MODES[mode], "--availability-zone", zone.name]
             words += ["--cluster-node-timeout", str(args.node_timeout)]
             if args.logs:
                 args.logs.mkdir(parents=True, exist_ok=True)
