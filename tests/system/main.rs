@@ -10,6 +10,7 @@ mod connections;
 mod copies;
 mod deploy;
 mod dev_scripts;
+mod exposure;
 mod features;
 mod foreign_files;
 #[cfg(target_os = "linux")]

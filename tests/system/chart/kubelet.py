@@ -131,7 +131,7 @@ class Pod:
         labels = self.owner["spec"]["template"]["metadata"]["labels"]
         labels = labels | {"topology.kubernetes.io/zone": pod_zones.get(self.name, "")}
         fields = {"metadata.name": self.name, "spec.nodeName": machines.get(self.name, f"machine-{self.name}")}
-        fields["status.podIP"] = self.ip
+        fields |= {"metadata.namespace": "default", "status.podIP": self.ip}
         return fields | {f"metadata.labels['{name}']": value for name, value in labels.items()}
 
     def spawn(self, container: Resource, command: list[str]) -> subprocess.Popen[bytes]:

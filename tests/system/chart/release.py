@@ -33,6 +33,12 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
+def render(values: dict[str, object]) -> list[Resource]:
+    command = [os.environ["RUSSET_TEST_HELM"], "template", str(REPOSITORY / "deploy/helm/russet"), "--values=-"]
+    text = subprocess.check_output(command, input=json.dumps(values).encode(), env={"KUBECONFIG": os.devnull})
+    return [*filter(None, yaml.safe_load_all(text))]
+
+
 def tls_secret() -> Resource:
     """Has the names that values.yaml asks for, and no address."""
     hosts = "cache", "*.cache-nodes", "*.cache-sentinel", "cache-relay"
@@ -67,9 +73,7 @@ class Release:
     def upgrade(self, *, waits: bool = True, **values: object) -> None:
         """Raises HookError, and changes nothing, if a hook fails."""
         values = self.values | values
-        command = [os.environ["RUSSET_TEST_HELM"], "template", str(REPOSITORY / "deploy/helm/russet"), "--values=-"]
-        text = subprocess.check_output(command, input=json.dumps(values).encode(), env={"KUBECONFIG": os.devnull})
-        resources: list[Resource] = [*filter(None, yaml.safe_load_all(text)), *self.secrets]
+        resources = [*render(values), *self.secrets]
         for hook in resources if self.resources else []:
             if "pre-upgrade" in hook["metadata"].get("annotations", {}).get("helm.sh/hook", ""):
                 name = hook["metadata"]["name"]
