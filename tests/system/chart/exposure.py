@@ -45,7 +45,7 @@ MONITOR = "sentinel monitor mymaster 127.0.0.1 6379 2\n"
 AUTH_PASS = f"{MONITOR}sentinel auth-pass mymaster {PASSWORD}\n"
 # Each refusal names its waiver.
 BUS_REFUSAL = "cluster-bus-port-protected-mode no"
-PASSWORD_REFUSAL = " protected-mode no"
+PASSWORD_REFUSAL = "'protected-mode no'"
 IMAGE_REFUSAL = "RUSSET_REQUIREPASS.*--protected-mode no"
 KUBERNETES_PAGE = "docs/operations/kubernetes.md"
 LINKS = {"docker-entrypoint.sh": "container-start", "redis-sentinel": "russet"}
@@ -239,7 +239,7 @@ def chart() -> None:
 
     for password_conf in "", 'requirepass ""\n', f"masterauth {PASSWORD}\n":
         store_sentinel_state()
-        expect_refusal(*start("cache-sentinel", password_conf=password_conf, **group), "'protected-mode no'")
+        expect_refusal(*start("cache-sentinel", password_conf=password_conf, **group), PASSWORD_REFUSAL)
     store_sentinel_state()
     waived = start("cache-sentinel", password_conf="", sentinel={"config": "protected-mode no"}, **group)
     expect(*waived, {SENTINEL: COMMANDS, HTTP: METRICS})
