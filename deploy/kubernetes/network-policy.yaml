@@ -17,6 +17,6 @@ spec:
         - { port: 16379, protocol: TCP }
     - ports:
         - { port: 6379, protocol: TCP }
-    # Metrics, which contain no key names.
+    # The probes, and the metrics, which need a login.
     - ports:
         - { port: 9121, protocol: TCP }

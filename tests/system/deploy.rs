@@ -234,6 +234,23 @@ fn the_charts_relays_need_sentinels_and_live_without_a_master() {
 }
 
 #[test]
+fn the_charts_service_monitor_needs_a_login_or_a_waiver() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let template = |values: &str| helm("template", &format!("serviceMonitor.enabled=true,{values}"));
+    let waiver = "config=http-metrics-auth no";
+    for values in ["serviceMonitor.existingSecret=null", &format!("mode=sentinel,{waiver}")] {
+        let output = template(values).output().expect("helm runs");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("set serviceMonitor.existingSecret"), "{values}");
+    }
+    assert!(stdout_of(&mut template("serviceMonitor.existingSecret=login")).contains("basicAuth"));
+    for values in [waiver, &format!("mode=sentinel,{waiver},sentinel.{waiver}")] {
+        assert!(stdout_of(&mut template(values)).contains("kind: ServiceMonitor"), "{values}");
+    }
+}
+
+#[test]
 fn the_charts_cluster_is_placed_by_its_zones() {
     operate_chart("cluster_zones");
 }

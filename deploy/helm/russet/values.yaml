@@ -168,6 +168,8 @@ service:
 serviceMonitor:
   # Requires the Prometheus Operator.
   enabled: false
+  # A Secret with the keys username and password, of a user in auth.users who has the rule +info.
+  existingSecret: ""
   interval: 30s
   # The labels by which your Prometheus selects monitors, such as `release: prometheus`.
   labels: {}

@@ -25,8 +25,8 @@ import yaml
 from kubelet import REPOSITORY, WORK, Pod, Resource, find, set_up_machine
 from release import render, tls_secret, wait_until
 
-# What a stranger gets from a port. The health probes and the metrics are public on purpose, because kubelets and
-# scrapers send no password. Neither contains a key's name or value.
+# What a stranger gets from a port. The health probes are public on purpose, because kubelets send no password. They
+# report only whether the node is alive and ready.
 NOTHING = "nothing"
 PROBES = "/healthz /readyz"
 METRICS = "/healthz /readyz /metrics"
@@ -62,7 +62,7 @@ def program() -> None:
 
     password = f"--requirepass {PASSWORD}"
     expect(start(SERVER_PORTS), {PORT: NOTHING, TLS_PORT: NOTHING, HTTP: PROBES})
-    expect(start(f"{SERVER_PORTS} {password}"), {PORT: NOTHING, TLS_PORT: NOTHING, HTTP: METRICS})
+    expect(start(f"{SERVER_PORTS} {password}"), {PORT: NOTHING, TLS_PORT: NOTHING, HTTP: PROBES})
     for options in "", password, f"{password} --cluster-bus-secret {BUS_SECRET}", "--protected-mode no":
         expect_refusal(start(f"{CLUSTER} {options}"), BUS_REFUSAL)
     expect(start(f"{CLUSTER} --bind 127.0.0.1"), {})
@@ -71,10 +71,10 @@ def program() -> None:
     client_ports = PORT, TLS_PORT, PROXY, TLS_PROXY
     closed = dict.fromkeys([*client_ports, BUS], NOTHING) | {HTTP: PROBES}
     expect(start(f"{node} {AUTHENTICATED_BUS}"), closed)
-    expect(start(f"{node} {AUTHENTICATED_BUS} {password}"), closed | {HTTP: METRICS})
-    expect(start(f"{node} {AUTHENTICATED_BUS} {password} --http-metrics-auth yes"), closed)
+    expect(start(f"{node} {AUTHENTICATED_BUS} {password}"), closed)
     expect(start(f"{node} --tls-cluster yes --cluster-port {BUS}"), closed)
     # Each waiver opens only its own ports.
+    expect(start(f"{node} {AUTHENTICATED_BUS} {password} --http-metrics-auth no"), closed | {HTTP: METRICS})
     expect(start(f"{node} --{BUS_REFUSAL}"), closed | {BUS: MEMBERSHIP})
     opened = dict.fromkeys(client_ports, COMMANDS) | {HTTP: METRICS}
     expect(start(f"{node} {AUTHENTICATED_BUS} --protected-mode no"), closed | opened)
@@ -200,7 +200,7 @@ def manifests() -> None:
         ]
         return Pod(resources, find(resources, "StatefulSet", "russet"), "russet-0")
 
-    expect(start(generated), {PORT: NOTHING, BUS: NOTHING, HTTP: METRICS})
+    expect(start(generated), {PORT: NOTHING, BUS: NOTHING, HTTP: PROBES})
     expect(start(f"cluster-bus-secret {BUS_SECRET}\n"), {PORT: NOTHING, BUS: NOTHING, HTTP: PROBES})
     expect_refusal(start(""), "cluster-bus-secret")
 
@@ -215,7 +215,7 @@ def chart() -> None:
         owners = {one["metadata"]["name"]: one for one in resources if one["kind"] in ("StatefulSet", "Deployment")}
         return [Pod(resources, owners[name], f"{name}-0") for name in names]
 
-    closed = {PORT: NOTHING, HTTP: METRICS}
+    closed = {PORT: NOTHING, HTTP: PROBES}
     proxy = {"enabled": True}
     for tls in {}, {"existingSecret": "tls"}:
         expect(*start("cache", mode="standalone", tls=tls), closed)
@@ -232,7 +232,7 @@ def chart() -> None:
     peers = [Pod(sentinel.resources, sentinel.owner, f"cache-sentinel-{ordinal}") for ordinal in (1, 2)]
     wait_until(lambda: relay.passes("startupProbe"))
     expect(relay, {PORT: NOTHING})
-    expect(sentinel, {SENTINEL: NOTHING, HTTP: METRICS})
+    expect(sentinel, {SENTINEL: NOTHING, HTTP: PROBES})
     expect(server, closed)
     for pod in peers:
         remove(pod)

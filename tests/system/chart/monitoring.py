@@ -10,6 +10,11 @@ from urllib.parse import urlencode
 from kubelet import REPOSITORY, WORK, Resource, find
 from release import Release
 
+# The values with which the manual gives Prometheus a login, and the Secret that they name.
+MONITOR_USER = {"monitor": {"password": "for-prometheus", "rules": "+info"}}
+SERVICE_MONITOR = {"enabled": True, "existingSecret": "monitor"}
+SECRETS = {"monitor": {"username": "monitor", "password": "for-prometheus"}}
+
 
 def start_prometheus(release: Release) -> None:
     monitor = find(release.resources, "ServiceMonitor", "cache")["spec"]
@@ -26,6 +31,7 @@ def start_prometheus(release: Release) -> None:
     job = {
         "job_name": "monitor",
         "scheme": endpoint["scheme"],
+        "basic_auth": {field: SECRETS[key["name"]][key["key"]] for field, key in endpoint["basicAuth"].items()},
         "tls_config": {"ca_file": str(WORK / "ca.crt"), "server_name": endpoint["tlsConfig"]["serverName"]},
         "static_configs": targets,
         "relabel_configs": [

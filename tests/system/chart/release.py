@@ -55,8 +55,8 @@ def tls_secret() -> Resource:
 
 
 class Release:
-    def __init__(self, **values: object) -> None:
-        users = {"shop": {"password": "pw", "rules": "~shop:* +@all -@admin"}}
+    def __init__(self, more_users: dict[str, Any] | None = None, **values: object) -> None:
+        users = {"shop": {"password": "pw", "rules": "~shop:* +@all -@admin"}, **(more_users or {})}
         self.values: dict[str, object] = {
             "fullnameOverride": "cache",
             "auth": {"password": PASSWORD, "busSecret": "0123456789abcdef", "users": users},

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 
 from kubelet import WORK, find, machines, publish, set_up_machine
-from monitoring import has_result, start_prometheus
+from monitoring import MONITOR_USER, SERVICE_MONITOR, has_result, start_prometheus
 from object_storage import create_job, failed_container, local_backups, object_storage
 from release import APPLICATION, HookError, Release, wait_until
 from zones import cluster_zones, sentinel_zones
@@ -59,7 +59,7 @@ def standalone() -> None:
 def sentinel() -> None:
     # On a loaded machine, the default would start failovers that the scenario does not expect.
     patient = {"downAfterMilliseconds": 60_000}
-    release = Release(mode="sentinel", sentinel=patient, tls=TLS, serviceMonitor={"enabled": True})
+    release = Release(MONITOR_USER, mode="sentinel", sentinel=patient, tls=TLS, serviceMonitor=SERVICE_MONITOR)
     start_prometheus(release)
     sentinels = [f"cache-sentinel-{ordinal}" for ordinal in range(3)]
 

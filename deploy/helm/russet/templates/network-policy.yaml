@@ -17,7 +17,7 @@ spec:
         {{- with include "russet.proxyPort" . }}
         - { port: {{ . }}, protocol: TCP }
         {{- end }}
-    # Metrics, which contain no key names.
+    # The probes, and the metrics, which need a login.
     - ports:
         - { port: 9121, protocol: TCP }
 {{- end }}
