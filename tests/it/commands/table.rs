@@ -129,6 +129,7 @@ fn command_metadata_equals_that_of_the_reference_servers() {
             Some(theirs) if is_sketch(&name) && without_permissions(theirs) == without_permissions(&ours) => {}
             Some(theirs) if changes_role(&name) && *theirs == ours.replace(" noscript", "") => {}
             Some(theirs) if name.starts_with('z') && with_fractions(theirs) == ours => {}
+            Some(theirs) if name == "scan" && *theirs == ours.replace(" unfiltered:pure-token=UNFILTERED?", "") => {}
             Some(theirs) if *theirs != ours => wrong.push(format!("  ours: {ours}\ntheirs: {theirs}")),
             Some(_) => {}
         }

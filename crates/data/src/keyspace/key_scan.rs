@@ -16,7 +16,7 @@ use crate::storage::{EntryRef, Table};
 use super::db::is_due;
 use super::snapshot::SnapshotState;
 use super::state::Keys;
-use super::{DbIndex, Keyspace};
+use super::{DbIndex, KeyFilter, Keyspace};
 
 /// The maximum number of concurrent scans, because every write must notify each of them. A further scan runs to
 /// completion immediately.
@@ -46,16 +46,17 @@ struct State {
 
 struct Matches {
     pattern: Vec<u8>,
+    filter: Option<KeyFilter>,
     now: i64,
     batches: VecDeque<Texts>,
     bytes: usize,
 }
 
 impl Keyspace {
-    /// Begins a scan for the unexpired keys that match `pattern` now.
-    pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
+    /// Begins a scan for the unexpired keys that match `pattern` now, and pass the filter.
+    pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>, filter: Option<KeyFilter>) -> KeyScan {
         let now = if self.features.is_import { i64::MIN } else { self.now.0 };
-        let matches = Matches { pattern, now, batches: VecDeque::new(), bytes: 0 };
+        let matches = Matches { pattern, filter, now, batches: VecDeque::new(), bytes: 0 };
         let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
         let scans =
             &mut self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight))).key_scans;
@@ -176,6 +177,9 @@ impl Matches {
     fn examine(&mut self, entry: EntryRef<'_>) {
         let key = entry.key();
         if !glob::is_match(&self.pattern, key, Case::Sensitive) || is_due(entry.expire_at(), self.now) {
+            return;
+        }
+        if self.filter.as_ref().is_some_and(|filter| !filter.admits(key)) {
             return;
         }
         self.bytes += key.len();

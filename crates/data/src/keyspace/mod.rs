@@ -24,6 +24,7 @@ pub mod fields;
 mod footprint;
 pub(crate) mod idempotency;
 pub mod indexes;
+mod key_filter;
 mod key_scan;
 mod labels;
 pub mod lazyfree;
@@ -48,6 +49,7 @@ pub mod unsynced;
 
 pub use db::{Db, DbIndex, Freeing, KeepTtl, OnDue};
 pub use event::{Events, Notify};
+pub use key_filter::KeyFilter;
 pub use lazyfree::Garbage;
 pub use load::Aside;
 pub use lru::AccessPolicy;

@@ -34,7 +34,8 @@ pub enum Denied {
     Database(usize),
     /// The command is denied.
     Command,
-    /// Access to the key at this index in `argv` is denied.
+    /// Access to the key at this index in `argv` is denied. The index is 0 if the command lists keys, and the user may
+    /// read none.
     Key(usize),
     /// Access to the channel at this index in `argv` is denied.
     Channel(usize),

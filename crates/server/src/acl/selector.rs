@@ -210,6 +210,12 @@ impl Selector {
             })
     }
 
+    /// The patterns of the keys that the selector may read.
+    pub(super) fn readable_patterns(&self) -> impl Iterator<Item = &[u8]> {
+        let listed = self.keys.iter().filter(|known| known.access.reads).map(|known| known.pattern.as_slice());
+        self.all_keys.then_some(b"*".as_slice()).into_iter().chain(listed)
+    }
+
     /// Whether the selector allows writing to at least one key.
     pub fn writes_some_key(&self) -> bool {
         self.all_keys || self.keys.iter().any(|known| known.access.writes)

@@ -1,6 +1,7 @@
 //! A user: its credentials and its selectors.
 
 use crate::base::sha;
+use crate::keyspace::{DbIndex, KeyFilter};
 
 use super::catalog::Catalog;
 use super::selector::{Grant, KeyAccess, NewChannels, Selector};
@@ -114,12 +115,30 @@ impl User {
     }
 
     /// Whether the user may read this key. If its name `is_truncated`, that must hold for every continuation.
-    pub(crate) fn may_see_key(&self, db: i64, key: &[u8], is_truncated: bool) -> bool {
+    pub fn may_see_key(&self, db: i64, key: &[u8], is_truncated: bool) -> bool {
         let reading = KeyAccess { reads: true, writes: false };
         let mut selectors = self.all_selectors().filter(|selector| selector.allows_db(db));
         selectors.any(|selector| {
             if is_truncated { selector.allows_prefix(key, reading) } else { selector.allows_key(key, reading) }
         })
+    }
+
+    /// The filter for listings of this database's keys. None if the user may read all of them.
+    pub fn key_filter(&self, db: DbIndex) -> Option<KeyFilter> {
+        let db = i64::from(db.0);
+        if self.readable_patterns(db).any(|pattern| pattern == b"*") {
+            return None;
+        }
+        Some(KeyFilter::new(self.readable_patterns(db).map(<[u8]>::to_vec).collect()))
+    }
+
+    /// Whether the user has a pattern of keys that it may read in this database.
+    pub(crate) fn reads_some_key(&self, db: i64) -> bool {
+        self.readable_patterns(db).next().is_some()
+    }
+
+    fn readable_patterns(&self, db: i64) -> impl Iterator<Item = &[u8]> {
+        self.all_selectors().filter(move |selector| selector.allows_db(db)).flat_map(Selector::readable_patterns)
     }
 
     /// Whether any of the user's selectors allows this channel.

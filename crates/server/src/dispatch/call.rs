@@ -103,8 +103,14 @@ pub(super) fn call(
     let out_before = client.out.len();
     let position = client.out.position();
     let deny_blocking = mode == Mode::Transaction || flags.has(ClientFlags::DENY_BLOCKING);
-    let reads_every_key = !flags.has(ClientFlags::RESTRICTED)
-        || permission::may_read_every_key(&server.acl, &server.commands, &server.config, client, id, argv);
+    let mut restricted_user = None;
+    let mut reads_every_key = true;
+    if flags.has(ClientFlags::RESTRICTED) {
+        // The gates refuse every command of a deleted user.
+        restricted_user = server.acl.user(&client.user);
+        reads_every_key = restricted_user
+            .is_some_and(|user| permission::may_read_every_key(user, &server.commands, &server.config, db, id, argv));
+    }
     let muted = flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let mut refusable = None;
     if server.keyspace.unsynced.is_active() && mode != Mode::Script {
@@ -139,6 +145,7 @@ pub(super) fn call(
                 older_replicas: &server.metrics.ext.older_replicas,
                 deny_blocking,
                 reads_every_key,
+                restricted_user,
                 debug: &server.debug,
                 prepared: &mut client.prepared,
                 propagation: &mut server.propagation,
@@ -460,6 +467,7 @@ pub(crate) fn replay(
             older_replicas: &server.metrics.ext.older_replicas,
             deny_blocking: true,
             reads_every_key: true,
+            restricted_user: None,
             debug: &server.debug,
             prepared: &mut client.prepared,
             propagation: &mut server.propagation,

@@ -4,14 +4,15 @@
 use russet_core::internal::Settings;
 use russet_protocols::internal::Feature;
 
+use crate::acl::User;
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
-use crate::keyspace::{Db, DbIndex, OnDue};
+use crate::keyspace::{Db, DbIndex, KeyFilter, OnDue};
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 
-use super::client::{Client, ClientId};
+use super::client::{Client, ClientFlags, ClientId};
 use super::older_replicas::OlderReplicas;
 use super::propagation::Propagation;
 use super::table::CommandId;
@@ -43,6 +44,8 @@ pub struct DataContext<'a> {
     /// Kept from one run of the request to the next: see `Outcome::Prepare`.
     pub prepared: &'a mut Option<Prepared>,
     pub propagation: &'a mut Propagation,
+    /// The client's user, unless that is allowed everything.
+    pub(crate) restricted_user: Option<&'a User>,
     pub(crate) bigs: &'a [BigArg],
     pub(crate) settings: &'a Settings,
     pub(crate) older_replicas: &'a OlderReplicas,
@@ -66,6 +69,12 @@ impl DataContext<'_> {
     /// Could a replica lack a recent command? That is assumed of Redis and Valkey, whose versions are unknown.
     pub(crate) fn has_older_replica(&self) -> bool {
         !self.older_replicas.known.is_empty()
+    }
+
+    /// The key names that the client may see in the selected database. None if it may see all.
+    #[inline]
+    pub fn key_filter(&self) -> Option<KeyFilter> {
+        self.restricted_user?.key_filter(self.db.index())
     }
 
     /// Sends this command to the append-only file and the replicas instead of the request.
@@ -136,6 +145,21 @@ impl ServerContext<'_> {
     /// Keeps an argument out of logs and from monitors.
     pub fn redact(&mut self, index: usize) {
         self.server.redacted.push(index);
+    }
+
+    /// The client's user, unless that is allowed everything.
+    pub fn restricted_user(&self) -> Option<&User> {
+        let client = self.server.clients.get(self.client)?;
+        if !client.flags.has(ClientFlags::RESTRICTED) {
+            return None;
+        }
+        self.server.acl.user(&client.user)
+    }
+
+    /// The key names that the client may see in the selected database. None if it may see all.
+    pub fn key_filter(&mut self) -> Option<KeyFilter> {
+        let db = self.db_index();
+        self.restricted_user()?.key_filter(db)
     }
 
     /// The selected database.

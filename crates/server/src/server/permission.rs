@@ -3,6 +3,7 @@
 use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason, Request, User, log::Refusal};
 use crate::base::shown::shown;
 use crate::config::{AclPubsubDefault, Config};
+use crate::keyspace::DbIndex;
 use crate::resp::CommandError;
 use crate::sentinel::HELLO_CHANNEL;
 use crate::spec::{Categories, Flags, KeyFlags};
@@ -103,6 +104,10 @@ pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
 pub(crate) fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], db: i64) -> Result<(), Denied> {
     let request = request_of(&server.commands, id, argv, db, server.config.databases);
     user.check(&request)?;
+    // An empty listing would look like an empty database.
+    if lists_keys(&server.commands.entry(id).full_name) && !user.reads_some_key(db) {
+        return Err(Denied::Key(0));
+    }
     // Sentinels trust hello messages: a forged one makes them follow any master, and send it their password. They do
     // not subscribe to shard channels, so SPUBLISH is harmless.
     let is_hello = server.commands.entry(id).full_name == "publish" && argv.get(1) == Some(&HELLO_CHANNEL);
@@ -110,6 +115,11 @@ pub(crate) fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[
         return Err(Denied::Channel(1));
     }
     Ok(())
+}
+
+/// Whether the command lists the names of a database's keys. Its handler applies the user's `KeyFilter`.
+fn lists_keys(name: &str) -> bool {
+    matches!(name, "keys" | "randomkey" | "scan" | "bless|scan" | "clusterscan" | "cluster|getkeysinslot")
 }
 
 /// Whether the user may run a command that a sentinel needs here for a failover.
@@ -125,20 +135,19 @@ fn may_act_as_sentinel(server: &Server, user: &User) -> bool {
 /// May this restricted client's request read any key, as the BY and GET options of SORT do?
 #[cold]
 pub(crate) fn may_read_every_key(
-    acl: &Acl,
+    user: &User,
     table: &CommandTable,
     config: &Config,
-    client: &Client,
+    db: DbIndex,
     id: CommandId,
     argv: &[&[u8]],
 ) -> bool {
-    let Some(user) = acl.user(&client.user) else { return false };
     // Other commands name all their keys, and are spared a second check.
     let has_unnamed_keys = matches!(table.entry(id).full_name.as_str(), "sort" | "sort_ro");
     if !has_unnamed_keys {
         return user.reads_every_key();
     }
-    let request = request_of(table, id, argv, i64::from(client.db.0), config.databases);
+    let request = request_of(table, id, argv, i64::from(db.0), config.databases);
     user.allows_with_every_key(&request)
 }
 
@@ -163,6 +172,7 @@ pub fn verbose_refusal(server: &Server, user: &[u8], id: CommandId, argv: &[&[u8
         Denied::Command => {
             format!("User {user} has no permissions to run the '{}' command", server.commands.entry(id).full_name)
         }
+        Denied::Key(0) => format!("User {user} has no permissions to read any key"),
         Denied::Key(at) => format!("User {user} has no permissions to access the '{}' key", arg(at)),
         Denied::Channel(at) => format!("User {user} has no permissions to access the '{}' channel", arg(at)),
         Denied::Database(at) => format!("User {user} has no permissions to access database {}", arg(at)),

@@ -97,6 +97,7 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
     if args.left() > 0 {
         return Err(CommandError::Syntax);
     }
+    walk.set_filter(cx.key_filter())?;
     let db = cx.db_index();
     let of_pattern = cx.server.keyspace.pinned_slot(db).or_else(|| walk.pattern.and_then(slot_of_pattern));
     let Some(Cursor { slot, offset, fingerprint }) = from else {
@@ -129,6 +130,7 @@ pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> Command
     let mut args = Args::new(cx.argv, 3);
     let db = cx.db_index();
     let mut walk = if args.take_word("NO-EVICT") { Walk::parse_blessed(args)? } else { Walk::parse(args)? };
+    walk.set_filter(cx.key_filter())?;
     let pinned = cx.server.keyspace.pinned_slot(db);
     let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else {
         return reply_empty_page(cx, None);

@@ -260,7 +260,16 @@ fn getkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     let db = cx.db_index();
     cx.server.keyspace.unsynced.see_all();
-    let keys = cx.server.keyspace.keys_in_slot(db, slot, most);
+    let keys = match cx.key_filter() {
+        None => cx.server.keyspace.keys_in_slot(db, slot, most),
+        // A tool that moves the slot takes an empty reply for the end, and would leave the hidden keys behind.
+        Some(_) if cluster_of(cx)?.open_slots().iter().any(|(open, ..)| *open == slot) => {
+            return Err(CommandError::coded(
+                "NOPERM Listing a slot that is being migrated needs the permission to read all keys",
+            ));
+        }
+        Some(filter) => cx.server.keyspace.filtered_keys_in_slot(db, slot, most, &filter),
+    };
     cx.reply.array(keys.len());
     for key in &keys {
         cx.reply.bulk(key);

@@ -3,7 +3,7 @@
 use crate::base::glob::{self, Case};
 use crate::base::time::UnixMillis;
 use crate::commands::elements::scan_cursor;
-use crate::keyspace::{Db, DbIndex};
+use crate::keyspace::{Db, DbIndex, KeyFilter};
 use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::Propagation;
@@ -14,6 +14,8 @@ use crate::spec::*;
 
 /// The number of empty buckets that may be skipped per requested key.
 const BUCKETS_PER_KEY: i64 = 10;
+/// The number of keys that RANDOMKEY samples for a user who may see only some, before it searches the whole database.
+const SAMPLES_MAX: usize = 1000;
 
 pub(super) const KEYS: Command = Command {
     info: CommandInfo {
@@ -61,6 +63,7 @@ pub(super) const SCAN: Command = Command {
             pattern("pattern").token("MATCH").optional(),
             integer("count").token("COUNT").optional(),
             string("type").token("TYPE").optional().since("6.0.0"),
+            token("unfiltered", "UNFILTERED").optional(),
         ],
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         ..INFO
@@ -70,8 +73,9 @@ pub(super) const SCAN: Command = Command {
 
 fn keys(cx: &mut DataContext<'_>) -> CommandResult {
     let pattern = cx.argv[1];
-    if cx.db.len() >= SLICED_ELEMENTS_MIN {
-        return Ok(keys_sliced(cx.db.index(), pattern.to_vec()));
+    let filter = cx.key_filter();
+    if cx.db.len() >= SLICED_ELEMENTS_MIN || filter.is_some() {
+        return Ok(keys_sliced(cx.db.index(), pattern.to_vec(), filter));
     }
     let all = pattern == b"*";
     let now = cx.db.field_clock().0;
@@ -89,11 +93,11 @@ fn keys(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>) -> Outcome {
+fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>, mut filter: Option<KeyFilter>) -> Outcome {
     let mut scan = None;
     let mut count = 0;
     SlicedReply::outcome(None, move |keyspace, reply| {
-        let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, std::mem::take(&mut pattern)));
+        let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, std::mem::take(&mut pattern), filter.take()));
         let Some(names) = scan.next_batch(keyspace) else { return Step::Done(Header::Array(count)) };
         for name in names.iter() {
             reply.bulk(name);
@@ -105,11 +109,51 @@ fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>) -> Outcome {
 
 fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
     expire_separately(cx.propagation, cx.deny_blocking);
+    if let Some(filter) = cx.key_filter() {
+        return Ok(random_filtered_key(cx, filter));
+    }
     match cx.db.random_key() {
         Some(key) => cx.reply.bulk(&key),
         None => cx.reply.null(),
     }
     Ok(Outcome::Done)
+}
+
+/// RANDOMKEY among the keys that pass the filter.
+fn random_filtered_key(cx: &mut DataContext<'_>, filter: KeyFilter) -> Outcome {
+    for _ in 0..cx.db.len().min(SAMPLES_MAX) {
+        let Some(key) = cx.db.random_key() else { break };
+        if filter.admits(&key) {
+            cx.reply.bulk(&key);
+            return Outcome::Done;
+        }
+    }
+    search_random_key(cx.db.index(), filter)
+}
+
+/// Searches the database in slices, as KEYS does, and picks one of the matches by reservoir sampling.
+fn search_random_key(db: DbIndex, filter: KeyFilter) -> Outcome {
+    let mut filter = Some(filter);
+    let mut scan = None;
+    let mut count = 0;
+    let mut picked = None;
+    SlicedReply::outcome(None, move |keyspace, reply| {
+        let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, b"*".to_vec(), filter.take()));
+        if let Some(names) = scan.next_batch(keyspace) {
+            for name in names.iter() {
+                count += 1;
+                if keyspace.rng.below(count) == 0 {
+                    picked = Some(name.to_vec());
+                }
+            }
+            return Step::Counting { memory_bytes: scan.memory_bytes() };
+        }
+        match &picked {
+            Some(name) => reply.bulk(name),
+            None => reply.null(),
+        }
+        Step::Done(Header::Written)
+    })
 }
 
 fn scan(cx: &mut DataContext<'_>) -> CommandResult {
@@ -126,6 +170,7 @@ pub(super) fn reply_page<'a>(
 ) -> CommandResult {
     let cursor = scan_cursor(cursor)?;
     let mut walk = parse()?;
+    walk.set_filter(cx.key_filter())?;
     // A cursor beyond the last position finishes the scan, as an unknown cursor does in Redis.
     let mut position = cx.db.decode_cursor(cursor);
     while let Some(at) = position
@@ -157,6 +202,9 @@ pub(in crate::commands) struct Walk<'a> {
     /// The value of the TYPE option.
     pub type_: Option<&'a [u8]>,
     is_blessed_only: bool,
+    /// The option UNFILTERED: the caller needs every key.
+    refuses_filter: bool,
+    filter: Option<KeyFilter>,
     /// The approximate number of keys to visit.
     wanted: i64,
     looked_at: i64,
@@ -176,6 +224,8 @@ impl Default for Walk<'_> {
             pattern: None,
             type_: None,
             is_blessed_only: false,
+            refuses_filter: false,
+            filter: None,
             wanted: 10,
             looked_at: 0,
             buckets: 0,
@@ -191,7 +241,9 @@ impl<'a> Walk<'a> {
     pub fn parse(mut args: Args<'a>) -> Result<Walk<'a>, CommandError> {
         let mut walk = Walk::default();
         while args.left() > 0 {
-            if args.left() == 1 || !walk.take_option(&mut args)? {
+            if args.take_word("UNFILTERED") {
+                walk.refuses_filter = true;
+            } else if args.left() == 1 || !walk.take_option(&mut args)? {
                 return Err(CommandError::Syntax);
             }
         }
@@ -219,6 +271,18 @@ impl<'a> Walk<'a> {
             return Ok(false);
         }
         Ok(true)
+    }
+
+    /// Limits the result to the key names that the client may see.
+    ///
+    /// # Errors
+    /// If there is a filter, and the request has the option UNFILTERED.
+    pub fn set_filter(&mut self, filter: Option<KeyFilter>) -> Result<(), CommandError> {
+        if self.refuses_filter && filter.is_some() {
+            return Err(CommandError::coded("NOPERM UNFILTERED needs the permission to read all keys"));
+        }
+        self.filter = filter;
+        Ok(())
     }
 
     /// Should this call keep scanning? Empty buckets are skipped, up to a limit.
@@ -256,7 +320,10 @@ impl<'a> Walk<'a> {
     }
 
     /// Replies with the keys.
-    pub fn finish(self, db: &mut Db<'_>, reply: &mut Reply<'_>) {
+    pub fn finish(mut self, db: &mut Db<'_>, reply: &mut Reply<'_>) {
+        if let Some(filter) = self.filter.take() {
+            self.retain(|key| filter.admits(key));
+        }
         for key in self.due {
             // The lookup deletes the expired key, if this server may delete keys.
             db.exists(&key);

@@ -1,5 +1,6 @@
 //! HOTKEYS: sessions that measure which keys use the most CPU time and network bytes.
 
+use crate::acl::User;
 use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::commands::help;
@@ -279,6 +280,7 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
         numbers.push(("total-net-bytes", session.keys.total(1)));
     }
     let ranges = slot_ranges(cx.server, session);
+    let user = cx.restricted_user().cloned();
     let reply = &mut cx.reply;
     reply.array(1);
     reply.map(3 + numbers.len() + usize::from(options.cpu) + usize::from(options.net));
@@ -303,13 +305,16 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
         [(0, "by-cpu-time-us", options.cpu), (1, "by-net-bytes", options.net)].iter().filter(|(.., asked)| *asked)
     {
         reply.bulk(name.as_bytes());
-        reply_keys(reply, session, *measure);
+        reply_keys(reply, session, *measure, user.as_ref());
     }
     Ok(Outcome::Done)
 }
 
-fn reply_keys(reply: &mut Reply<'_>, session: &Session, measure: usize) {
-    let top = session.keys.top(measure, session.options.count);
+fn reply_keys(reply: &mut Reply<'_>, session: &Session, measure: usize, restricted_user: Option<&User>) {
+    let mut top = session.keys.top(measure, session.options.count);
+    if let Some(user) = restricted_user {
+        top.retain(|hot| user.may_see_key(hot.db.0.into(), &hot.key, hot.is_truncated()));
+    }
     reply.array(top.len() * 2);
     for key in top {
         reply.bulk(&key.key);

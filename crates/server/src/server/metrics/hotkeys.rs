@@ -42,6 +42,13 @@ pub struct HotKey {
     pub weights: [u64; 2],
 }
 
+impl HotKey {
+    /// Whether `key` may be only the beginning of the name.
+    pub fn is_truncated(&self) -> bool {
+        self.key.len() >= KEY_BYTES_MAX
+    }
+}
+
 /// An approximate summary of the keys with the highest cost in a stream of requests.
 #[derive(Debug, Default)]
 pub struct Sketch {
@@ -397,7 +404,7 @@ pub(crate) fn write(
         for (index, Weighted { key, weights }) in heaviest(&all, measure, SHOWN).into_iter().enumerate() {
             let [requests, bytes] = weights;
             let percent = weights[measure] as f64 * 100.0 / total.max(1) as f64;
-            let is_visible = may_see(key.db, &key.key, key.key.len() >= KEY_BYTES_MAX);
+            let is_visible = may_see(key.db, &key.key, key.is_truncated());
             let _ = write!(
                 out,
                 "hotkey_by_{name}_{}:db={},requests={requests},bytes={bytes},percent={percent:.2},key={}\r\n",
