@@ -81,3 +81,26 @@ fn files_carry_the_features_and_return_to_the_old_version_without_them() {
         assert_eq!(signature(&node), b"REDIS0011");
     }
 }
+
+#[test]
+fn an_application_cannot_change_blessings() {
+    super::check(
+        &[],
+        "> SET k v
+         OK
+         > COMMAND INFO bless|set bless|clear
+         [[bless|set ... [@write @fast @dangerous] ...] [bless|clear ... [@write @fast @dangerous] ...]]
+         > ACL SETUSER app on nopass ~* +@all -@dangerous
+         OK
+         > AUTH app x
+         OK
+         > BLESS SET k NO-EVICT
+         (error) NOPERM User app has no permissions to run the 'bless|set' command
+         > BLESS CLEAR k NO-EVICT
+         (error) NOPERM User app has no permissions to run the 'bless|clear' command
+         > BLESS GET k
+         []
+         > BLESS SCAN 0 NO-EVICT
+         [0 []]",
+    );
+}

@@ -39,6 +39,7 @@ const CLEAR: Command = Command {
         arity: Arity::Exactly(4),
         summary: "Makes a key evictable again.",
         flags: Flags::FAST.or(Flags::WRITE),
+        categories: Categories::DANGEROUS,
         keys: &[KeySpec::at(2, KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[key("key", 0), FLAG],
         ..SUBCOMMAND
