@@ -41,6 +41,7 @@ mod proxy;
 mod released;
 mod remote;
 mod resp;
+mod revocation;
 mod room;
 mod runner;
 mod scan;

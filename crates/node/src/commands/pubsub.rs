@@ -353,7 +353,7 @@ fn subscribe_to(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Command
         let id = cx.client;
         let client = cx.client();
         let subscriptions = client.subscriptions.get_or_insert_default();
-        let is_new = subscriptions.insert(kind, name);
+        let is_new = subscriptions.insert(kind, name, &client.user);
         let total = subscriptions.count_like(kind);
         client.flags = client.flags.or(ClientFlags::PUBSUB);
         if is_new && !(client.flags.has(ClientFlags::PROXY) && is_relayed(kind, name)) {
@@ -368,7 +368,7 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
     let named: Vec<Vec<u8>> = if cx.argv.len() > 1 {
         cx.argv[1..].iter().map(|name| name.to_vec()).collect()
     } else {
-        cx.client().subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect()
+        cx.client().subscriptions.iter_mut().flat_map(|all| all.of(kind).keys().cloned()).collect()
     };
     for name in &named {
         if let Some(index) = cx.server.clients.index_of(cx.client) {
@@ -403,7 +403,7 @@ pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, i
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         let Some(client) = clients.get_mut(id) else { return };
         let names: Vec<Vec<u8>> =
-            client.subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect();
+            client.subscriptions.iter_mut().flat_map(|all| all.of(kind).keys().cloned()).collect();
         for name in &names {
             remove_subscription(clients, pubsub, id, kind, name);
         }

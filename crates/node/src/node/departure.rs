@@ -90,7 +90,7 @@ impl Node {
                 (Kind::Shard, subscriptions.shard_channels),
             ];
             for (kind, names) in kinds {
-                for name in &names {
+                for name in names.keys() {
                     server.pubsub.unsubscribe(kind, name, id.0);
                 }
             }

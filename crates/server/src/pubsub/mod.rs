@@ -6,18 +6,24 @@
 mod pattern_search;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use crate::storage::alloc::good_size;
 
 /// A subscriber, identified by its client ID.
 pub type Listener = u64;
 
+/// The name of the ACL user who made a subscription. It stays the owner if the client logs in as another user.
+pub type Owner = Rc<[u8]>;
+
 /// The subscriptions of one client.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriptions {
-    pub channels: BTreeSet<Vec<u8>>,
-    pub patterns: BTreeSet<Vec<u8>>,
-    pub shard_channels: BTreeSet<Vec<u8>>,
+    pub channels: BTreeMap<Vec<u8>, Owner>,
+    pub patterns: BTreeMap<Vec<u8>, Owner>,
+    pub shard_channels: BTreeMap<Vec<u8>, Owner>,
+    /// The owner of the latest subscription. Further subscriptions of that user share its allocation.
+    last_owner: Owner,
     /// The total length of all names.
     name_bytes: usize,
 }
@@ -28,22 +34,29 @@ impl Subscriptions {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 
-    /// Adds a subscription. False if it existed.
-    pub fn insert(&mut self, kind: Kind, name: &[u8]) -> bool {
-        let is_new = self.of(kind).insert(name.to_vec());
-        self.name_bytes += if is_new { name.len() } else { 0 };
-        is_new
+    /// Adds a subscription of this user. False if it existed; it then keeps its owner.
+    pub fn insert(&mut self, kind: Kind, name: &[u8], user: &[u8]) -> bool {
+        if self.of(kind).contains_key(name) {
+            return false;
+        }
+        if *self.last_owner != *user {
+            self.last_owner = user.into();
+        }
+        let owner = self.last_owner.clone();
+        self.of(kind).insert(name.to_vec(), owner);
+        self.name_bytes += name.len();
+        true
     }
 
     pub fn remove(&mut self, kind: Kind, name: &[u8]) {
-        if self.of(kind).remove(name) {
+        if self.of(kind).remove(name).is_some() {
             self.name_bytes -= name.len();
         }
     }
 
-    /// The subscriptions of this kind. Changing the returned set directly does not update `memory_bytes`; use `insert`
+    /// The subscriptions of this kind. Changing the returned map directly does not update `memory_bytes`; use `insert`
     /// and `remove` for that.
-    pub fn of(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
+    pub fn of(&mut self, kind: Kind) -> &mut BTreeMap<Vec<u8>, Owner> {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
@@ -61,7 +74,7 @@ impl Subscriptions {
 
     /// Bytes of memory held.
     pub fn memory_bytes(&self) -> usize {
-        self.name_bytes + 64 * (self.channels.len() + self.patterns.len() + self.shard_channels.len())
+        self.name_bytes + 96 * (self.channels.len() + self.patterns.len() + self.shard_channels.len())
     }
 }
 
@@ -168,7 +181,7 @@ fn name_bytes(name: &[u8]) -> usize {
     good_size(name.len()) + 96 + 112
 }
 
-/// The memory of one subscription: the client's copy of the name, and two B-tree entries.
+/// The memory of one subscription: the client's copy of the name, and two B-tree entries, one with the owner.
 fn subscription_bytes(name: &[u8]) -> usize {
-    good_size(name.len()) + 48 + 16
+    good_size(name.len()) + 80 + 16
 }

@@ -4,6 +4,7 @@ use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason
 use crate::base::shown::shown;
 use crate::config::{AclPubsubDefault, Config};
 use crate::keyspace::DbIndex;
+use crate::pubsub::{Owner, Subscriptions};
 use crate::resp::CommandError;
 use crate::sentinel::HELLO_CHANNEL;
 use crate::spec::{Categories, Flags, KeyFlags};
@@ -326,8 +327,8 @@ fn restrict(acl: &Acl, client: &mut Client) {
     }
 }
 
-/// Applies ACL user changes to all clients: closes subscribers that lost access to a channel, and clients whose user
-/// was deleted. Returns true if `asking` is one of these clients; its connection closes after the reply.
+/// Applies ACL user changes to all clients: closes those whose user was deleted, and those with a subscription or a
+/// MONITOR that its owner may no longer have. Returns true if `asking` is one of these clients; its connection closes after the reply.
 pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
     server.metrics.ext.script_users.remove_deleted(&server.acl);
     let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
@@ -337,27 +338,42 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
             // The master's stream is exempt from ACL rules.
             continue;
         };
-        let Some(user) = server.acl.user(&client.user) else {
+        if server.acl.user(&client.user).is_none() {
             lost.push(id);
             continue;
-        };
+        }
         if open && client.user == DEFAULT_USER {
             // Without a password every client of the default user counts as authenticated.
             client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
         }
         server.overload.users.assign(client, server.now.mono);
-        if let Some(all) = &client.subscriptions {
-            let mut channels = all.channels.iter().chain(&all.shard_channels);
-            let keeps = channels.all(|channel| user.allows_channel(channel, false))
-                && all.patterns.iter().all(|pattern| user.allows_channel(pattern, true));
-            if !keeps {
-                lost.push(id);
-            }
-        }
         restrict(&server.acl, client);
+        let has_lost_channel = client.subscriptions.as_deref().is_some_and(|all| !are_permitted(&server.acl, all));
+        let is_monitor = client.flags.has(ClientFlags::MONITOR);
+        if has_lost_channel || is_monitor && !may_keep_monitoring(server, id) {
+            lost.push(id);
+        }
     }
     for &id in lost.iter().filter(|&&id| asking != Some(id)) {
         server.close_client(id, false);
     }
     asking.is_some_and(|id| lost.contains(&id))
+}
+
+/// Whether the owner of each subscription still exists, and may use its channel.
+fn are_permitted(acl: &Acl, all: &Subscriptions) -> bool {
+    let allows = |owner: &Owner, name: &[u8], is_pattern| {
+        acl.user(owner).is_some_and(|user| user.allows_channel(name, is_pattern))
+    };
+    let mut channels = all.channels.iter().chain(&all.shard_channels);
+    channels.all(|(channel, owner)| allows(owner, channel, false))
+        && all.patterns.iter().all(|(pattern, owner)| allows(owner, pattern, true))
+}
+
+/// Whether the user who made this client a monitor still exists, and may run MONITOR.
+fn may_keep_monitoring(server: &Server, id: ClientId) -> bool {
+    let ext = server.clients.index_of(id).and_then(|index| server.clients.ext(index));
+    let Some(owner) = ext.and_then(|ext| server.acl.user(&ext.monitor_owner)) else { return false };
+    let monitor = server.acl.catalog.find(b"monitor");
+    monitor.is_some_and(|command| owner.check(&Request { command, ..Request::default() }).is_ok())
 }

@@ -14,6 +14,7 @@ mod slowlog;
 use russet_server::internal::proxy;
 
 use crate::dispatch::gates;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{
     ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
@@ -139,6 +140,12 @@ fn monitor(cx: &mut ServerContext<'_>) -> CommandResult {
     let client = cx.client();
     client.flags = client.flags.or(ClientFlags::MONITOR);
     let id = cx.client;
+    let owner = cx.client().user.clone();
+    if let Some(index) = cx.server.clients.index_of(id)
+        && let Some(ext) = cx.server.clients.ext_mut(index)
+    {
+        ext.monitor_owner = owner;
+    }
     cx.server.monitors.push(id);
     cx.reply.ok();
     Ok(Outcome::Done)

@@ -24,6 +24,8 @@ pub struct ClientExt {
     pub application: (String, Vec<u8>),
     /// `CLIENT IMPORT-SOURCE`: in `import-mode`, the client sees expired keys.
     pub is_import_source: bool,
+    /// While the client is a monitor: the user who ran MONITOR, whatever user the client has logged in as since.
+    pub monitor_owner: Vec<u8>,
     /// Whether the long arguments of the current request are discarded, because they could never fit.
     pub(crate) has_oversized_request: bool,
 }

@@ -69,7 +69,7 @@ pub fn subscriber_count(server: &Server, kind: Kind, name: &[u8]) -> usize {
     let relayed =
         relayed.filter(|client| client.flags.has(ClientFlags::PROXY)).flat_map(|client| &client.subscriptions);
     direct.filter(|client| !client.flags.has(ClientFlags::PROXY_LINK)).count()
-        + relayed.filter(|all| all.channels.contains(name)).count()
+        + relayed.filter(|all| all.channels.contains_key(name)).count()
 }
 
 /// Handles CLUSTER RESET. Returns the clients to disconnect, so that they reconnect to a node that is still in the

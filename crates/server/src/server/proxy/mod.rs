@@ -391,7 +391,7 @@ impl Proxy {
             return Submission::Postponed;
         }
         for name in
-            relayed().filter(|&&name| client.subscriptions.as_mut().is_none_or(|all| !all.of(kind).contains(name)))
+            relayed().filter(|&&name| client.subscriptions.as_mut().is_none_or(|all| !all.of(kind).contains_key(name)))
         {
             self.unsubscribe(index, kind, name);
         }

@@ -151,9 +151,9 @@ impl Relay {
     pub fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
         self.messages.retain(|push| {
             confirmed.is_some_and(|all| match label_and_name(push) {
-                (b"smessage", name) => all.shard_channels.contains(name),
-                (b"pmessage", name) => all.patterns.contains(name),
-                (_, name) => all.channels.contains(name),
+                (b"smessage", name) => all.shard_channels.contains_key(name),
+                (b"pmessage", name) => all.patterns.contains_key(name),
+                (_, name) => all.channels.contains_key(name),
             })
         });
         self.message_bytes = 0;

@@ -37,10 +37,10 @@ pub fn after_demotion(server: &mut Server) {
 fn subscribes_to_notifications(client: &Client) -> bool {
     let Some(subscriptions) = &client.subscriptions else { return false };
     // The proxy port relays the same channels, because only masters publish on them.
-    let mut names = subscriptions.channels.iter().chain(&subscriptions.patterns);
+    let mut names = subscriptions.channels.keys().chain(subscriptions.patterns.keys());
     let has_notification_prefix = names.any(|name| is_relayed(Kind::Channel, name));
     let matches_expired = |pattern: &Vec<u8>| glob::is_match(pattern, b"__keyevent@0__:expired", Case::Sensitive);
-    has_notification_prefix || subscriptions.patterns.iter().any(matches_expired)
+    has_notification_prefix || subscriptions.patterns.keys().any(matches_expired)
 }
 
 /// Closes the affected connections after their pending replies. `description` names them in the log.
