@@ -76,3 +76,33 @@ fn a_monitor_belongs_to_the_user_who_started_it() {
         assert_eq!(is_closed_by(requests, change), is_closed, "{requests}; {change}");
     }
 }
+
+/// Whether the SET that follows `change` in a transaction of this user is executed.
+fn continues_after(user: &str, change: &str) -> bool {
+    let mut node = with_users();
+    let reply = send(&mut node, &format!("AUTH {user} x, MULTI, SET before v, {change}, SET after v, EXEC"));
+    assert_eq!(node.ask("GET before"), "v");
+    let is_written = node.ask("GET after") == "v";
+    assert_eq!(reply.contains("NOPERM"), !is_written, "{change}: {reply}");
+    is_written
+}
+
+#[test]
+fn a_user_that_deletes_or_restricts_itself_ends_its_transaction() {
+    assert!(!continues_after("a", "ACL DELUSER a"));
+    assert!(!continues_after("a", "ACL DELUSER a, ACL SETUSER a on nopass ~* +@all"));
+    assert!(!continues_after("a", "ACL DELUSER a, AUTH b x"));
+    assert!(!continues_after("a", "ACL LOAD"));
+    assert!(!continues_after("a", "ACL SETUSER a resetkeys"));
+    assert!(!continues_after("r", "ACL SETROLE all -set"));
+    assert!(continues_after("a", "ACL DELUSER b"));
+    assert!(continues_after("a", "ACL SETUSER a -get"));
+    assert!(continues_after("a", "AUTH b x, ACL DELUSER a"));
+}
+
+#[test]
+fn a_script_cannot_change_its_user() {
+    let mut node = with_users();
+    let reply = send(&mut node, "AUTH a x, EVAL redis.call('ACL','DELUSER','a') 0");
+    assert!(reply.contains("not allowed from script"), "{reply}");
+}

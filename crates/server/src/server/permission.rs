@@ -338,6 +338,8 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
             // The master's stream is exempt from ACL rules.
             continue;
         };
+        // A deleted user is restricted too, which refuses the rest of its running transaction.
+        restrict(&server.acl, client);
         if server.acl.user(&client.user).is_none() {
             lost.push(id);
             continue;
@@ -347,7 +349,6 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
             client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
         }
         server.overload.users.assign(client, server.now.mono);
-        restrict(&server.acl, client);
         let has_lost_channel = client.subscriptions.as_deref().is_some_and(|all| !are_permitted(&server.acl, all));
         let is_monitor = client.flags.has(ClientFlags::MONITOR);
         if has_lost_channel || is_monitor && !may_keep_monitoring(server, id) {
