@@ -45,6 +45,7 @@ mod revocation;
 mod room;
 mod runner;
 mod scan;
+mod secrets;
 #[path = "../support/server.rs"]
 mod server;
 mod shutdown;

@@ -166,3 +166,12 @@ fn a_script_runs_between_the_batches_of_a_migration() {
     reply(&mut node, link, ["+OK"; 44].join("\r\n").as_str());
     run(&mut node, "< m OK\n> KEYS *\n[k0]");
 }
+
+#[test]
+fn the_error_of_a_target_without_auth_is_relayed_without_the_password() {
+    let mut node = started(&[]);
+    run(&mut node, "> SET a 1\nOK\n> MIGRATE host 7 a 0 1000 AUTH secret\n(none)");
+    let link = open(&mut node);
+    reply(&mut node, link, "-ERR unknown command 'AUTH', with args beginning with: 'secret' ");
+    run(&mut node, "< a (error) ERR Target instance replied with error: ERR unknown command 'AUTH'");
+}

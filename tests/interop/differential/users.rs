@@ -94,6 +94,8 @@ fn acl_rules_have_the_same_effect_as_on_the_reference() {
         for words in asked {
             let argv: Vec<&str> = words.iter().map(String::as_str).collect();
             let (got, wanted) = (us.ask(&argv).show(), them.ask(&argv).show());
+            // Russet quotes no password in an error.
+            let wanted = wanted.replace("modifier '<one'", "modifier '<(redacted)'");
             assert_eq!(got, wanted, "round {round}: {} (after {})", words.join(" "), setuser.join(" "));
         }
     }

@@ -165,10 +165,12 @@ fn invalid_rules_change_nothing() {
          (error) ERR Error in ACL SETUSER modifier '&a': Adding a pattern after the * pattern (or the 'allchannels' flag) is \
          not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels
          > ACL SETUSER u #short
-         (error) ERR Error in ACL SETUSER modifier '#short': The password hash must be exactly 64 characters and contain only \
+         !reference differs: it quotes the hash
+         (error) ERR Error in ACL SETUSER modifier '#(redacted)': The password hash must be exactly 64 characters and contain only \
          lowercase hexadecimal characters
          > ACL SETUSER u <unknown
-         (error) ERR Error in ACL SETUSER modifier '<unknown': The password you are trying to remove from the user does not exist
+         !reference differs: it quotes the password
+         (error) ERR Error in ACL SETUSER modifier '<(redacted)': The password you are trying to remove from the user does not exist
          > ACL SETUSER u %X~a
          (error) ERR Error in ACL SETUSER modifier '%X~a': Syntax error
          > ACL SETUSER u what

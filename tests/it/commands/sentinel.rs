@@ -240,3 +240,19 @@ fn a_sentinel_accepts_hello_messages_only_from_users_that_may_act_as_a_sentinel(
          (int) 1",
     );
 }
+
+#[test]
+fn an_error_quotes_no_part_of_a_password() {
+    let mut node = sentinel();
+    for request in [
+        "SENTINEL SET mymaster auth-pass two SECRET",
+        "SENTINEL SET mymaster quorum auth-pass SECRET",
+        "SENTINEL CONFIG SET sentinel-pass two SECRET",
+        "SENTINEL CONFIG SET sentinel-pass two SECRET SECRET",
+        "CONFIG SET requirepass SECRET",
+    ] {
+        let reply = node.ask(request);
+        assert!(reply.starts_with("(error)") && !reply.contains("SECRET"), "{request}: {reply}");
+    }
+    assert!(node.ask("SENTINEL SET mymaster typo 1").contains("'typo'"));
+}

@@ -39,6 +39,11 @@ pub fn user_data(text: &str) -> &str {
     if HIDES_USER_DATA.load(Ordering::Relaxed) { "*redacted*" } else { text }
 }
 
+/// Another server's error reply to AUTH, without the password that it quotes if it does not know the command.
+pub fn without_quoted_arguments(error: &str) -> &str {
+    error.split_once(", with args beginning with").map_or(error, |(head, _)| head)
+}
+
 /// Writes one line, without a limit on its rate.
 pub fn log(level: Level, text: &str) {
     if let Ok(slot) = SINK.read()

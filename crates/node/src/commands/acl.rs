@@ -113,7 +113,6 @@ const ACL_DELUSER: Command = Command {
     handler: Handler::Server(acl_deluser),
 };
 fn acl_deluser(cx: &mut ServerContext<'_>) -> CommandResult {
-    redact_all(cx);
     if cx.argv[2..].contains(&DEFAULT_USER) {
         return Err(CommandError::err("The 'default' user cannot be removed"));
     }
@@ -218,7 +217,6 @@ const ACL_GETUSER: Command = Command {
     handler: Handler::Server(acl_getuser),
 };
 fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
-    redact_all(cx);
     let reply = &mut cx.reply;
     let Some(user) = cx.server.acl.user(cx.argv[2]) else {
         reply.null();
@@ -498,7 +496,6 @@ const ACL_SETUSER: Command = Command {
     handler: Handler::Server(acl_setuser),
 };
 fn acl_setuser(cx: &mut ServerContext<'_>) -> CommandResult {
-    redact_all(cx);
     let name = cx.argv[2];
     if !acl::is_name(name) {
         return Err(CommandError::err("Usernames can't contain spaces or null characters"));
@@ -551,11 +548,4 @@ fn acl_whoami(cx: &mut ServerContext<'_>) -> CommandResult {
     let user = cx.client().user.clone();
     cx.reply.bulk(&user);
     Ok(Outcome::Done)
-}
-
-/// Redacts all rules, because they may contain passwords.
-fn redact_all(cx: &mut ServerContext<'_>) {
-    for index in 2..cx.argv.len() {
-        cx.redact(index);
-    }
 }

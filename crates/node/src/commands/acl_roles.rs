@@ -32,9 +32,6 @@ pub(super) const SETROLE: Command = Command {
     handler: Handler::Server(setrole),
 };
 fn setrole(cx: &mut ServerContext<'_>) -> CommandResult {
-    for index in 3..cx.argv.len() {
-        cx.redact(index);
-    }
     let new = permission::new_channels(&cx.server.config);
     cx.server.acl.set_role(cx.argv[2], &cx.argv[3..], new).map_err(CommandError::err)?;
     external_users::note_changes(cx.server, "role", &[cx.argv[2]]);

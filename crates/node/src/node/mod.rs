@@ -174,7 +174,6 @@ impl Node {
             shutdown_asap: None,
             shutdown_wait: None,
             is_over: false,
-            redacted: Vec::new(),
             startup_memory: 0,
             client_memory: 0,
             config,

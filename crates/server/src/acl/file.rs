@@ -120,10 +120,12 @@ fn parse_user_with(
 fn in_file(error: &RuleError) -> String {
     match error {
         RuleError::Rule(rule, Why::Unknown) => {
-            format!("Error in applying operation '{}': {}", shown(rule), error.bare_text())
+            format!("Error in applying operation '{}': {}", rules::without_passwords(rule), error.bare_text())
         }
         RuleError::Rule(_, why) => why.text().to_owned(),
-        RuleError::Unmatched(words) => format!("Unmatched parenthesis in selector definition: '{}'", shown(words)),
+        RuleError::Unmatched(words) => {
+            format!("Unmatched parenthesis in selector definition: '{}'", rules::without_passwords(words))
+        }
     }
 }
 

@@ -66,6 +66,12 @@ impl Acl {
         self.users.values()
     }
 
+    /// Whether any user has this password.
+    pub(crate) fn is_password(&self, word: &[u8]) -> bool {
+        let hash = crate::base::sha::sha256_hex(word);
+        self.users().any(|user| user.passwords.contains(&hash))
+    }
+
     /// Adds a user, replacing any user of the same name.
     pub fn put(&mut self, user: User) {
         self.users.insert(user.name.clone(), user);

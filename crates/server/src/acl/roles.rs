@@ -5,7 +5,6 @@ use super::catalog::Catalog;
 use super::rules::{self, RuleError, Why};
 use super::selector::Selector;
 use super::{Acl, NewChannels, User};
-use crate::base::shown::shown;
 
 /// A role that allows nothing.
 ///
@@ -36,7 +35,7 @@ pub fn parse_role(mut role: User, words: &[&[u8]], catalog: &Catalog, new: NewCh
             true => Err("The rule applies only to users".to_owned()),
             false => role.apply(&rule, catalog, new).map_err(|error| error.bare_text()),
         };
-        result.map_err(|why| format!("Error in ACL SETROLE modifier '{}': {why}", shown(word)))?;
+        result.map_err(|why| format!("Error in ACL SETROLE modifier '{}': {why}", rules::without_passwords(word)))?;
     }
     Ok(role)
 }

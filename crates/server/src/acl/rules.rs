@@ -71,12 +71,21 @@ impl RuleError {
     pub fn text(&self) -> String {
         match self {
             RuleError::Rule(rule, _) => {
-                format!("Error in ACL SETUSER modifier '{}': {}", shown(up_to_nul(rule)), self.bare_text())
+                format!("Error in ACL SETUSER modifier '{}': {}", without_passwords(rule), self.bare_text())
             }
             RuleError::Unmatched(words) => {
-                format!("Unmatched parenthesis in acl selector starting at '{}'.", shown(words))
+                format!("Unmatched parenthesis in acl selector starting at '{}'.", without_passwords(words))
             }
         }
+    }
+}
+
+/// A rule as an error quotes it. A password or hash, also within a selector, is hidden with everything after it.
+pub(super) fn without_passwords(rule: &[u8]) -> String {
+    let begins_word = |at: usize| at == 0 || matches!(rule[at - 1], b' ' | b'(');
+    match (0..rule.len()).find(|&at| b"><#!".contains(&rule[at]) && begins_word(at)) {
+        Some(at) => format!("{}(redacted)", shown(&rule[..=at])),
+        None => shown(rule),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats;
 use crate::server::permission;
 use crate::server::scripting::CallBefore;
+use crate::server::secrets;
 use crate::server::{
     ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
     ShutdownRequest,
@@ -259,9 +260,6 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         *called = Called::Done;
         end_wait(server, client_id);
     }
-    let request = argv;
-    let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(&mut server.redacted, argv) };
-    let argv = if shown.is_empty() { argv } else { &shown };
     if !server.monitors.is_empty() {
         // Scripts are shown to monitors by `run_script`, and EXEC is shown at the end of the transaction.
         let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
@@ -273,18 +271,18 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         // Propagate even though the command blocks, because it may already have changed data: XREADGROUP creates its
         // consumer.
         if server.keyspace.dirty != dirty_before {
-            deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, false);
+            deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, false);
         }
         // The client may get a timeout reply, which reveals that the keys were empty.
         return if matches!(called, Called::Block(_)) { Reveals::Reads } else { Reveals::Nothing };
     }
     if flags.has(ClientFlags::TRACKING) {
         deliver::send_pending_invalidations(server, Some(client_id));
-        tracking::note_command(server, index, id, request);
+        tracking::note_command(server, index, id, argv);
     }
     statistics::count(&mut StatsContext::of(server), index, id, argv, us, failed || refused, out_before);
     if server.metrics.hotkeys.is_next() {
-        note_hotkeys(server, index, id, request, mode, us, out_before);
+        note_hotkeys(server, index, id, argv, mode, us, out_before);
     }
     let counted = slot_stats::is_on(server).then(|| SlotCost {
         is_nested: matches!(mode, Mode::Script | Mode::Transaction),
@@ -294,17 +292,17 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         selected: server.propagation.selected(),
     });
     if server.replication.master.is_some() && server.keyspace.dirty != dirty_before {
-        note_own_keys(&mut server.replication, &server.keyspace, db, &command.info, request);
+        note_own_keys(&mut server.replication, &server.keyspace, db, &command.info, argv);
     }
     if server.keyspace.dirty != dirty_before || server.propagation.enabled {
         let has_changed = server.keyspace.dirty != dirty_before && !failed;
-        wrote |= deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, has_changed);
+        wrote |= deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
         if wrote && let Some(client) = server.clients.at(index) {
             client.write_offset = server.propagation.offset();
         }
     }
     if let Some(before) = counted {
-        statistics::note_slots(&mut StatsContext::of(server), index, id, request, &before);
+        statistics::note_slots(&mut StatsContext::of(server), index, id, argv, &before);
     }
     // EXEC is excluded, because each queued command holds back its own reply. A read-only command whose reply is
     // suppressed by CLIENT REPLY has no reply to hold back.
@@ -486,18 +484,6 @@ pub(crate) fn replay(
     Ok(())
 }
 
-/// The request for logs and monitors, with secret arguments replaced.
-#[cold]
-fn shown_argv<'a>(redacted: &mut Vec<usize>, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    let mut shown = argv.to_vec();
-    for index in std::mem::take(redacted) {
-        if let Some(arg) = shown.get_mut(index) {
-            *arg = b"(redacted)";
-        }
-    }
-    shown
-}
-
 /// Advances the state of CLIENT REPLY SKIP, which suppresses the reply of the next command only.
 #[inline]
 fn advance_reply_skip(clients: &mut Clients, index: ClientIndex) {
@@ -524,7 +510,8 @@ fn apply_outcome(
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {
-            write_error(server, index, &error.to_string());
+            let text = secrets::redact_error(&server.commands, &server.acl, argv, &error);
+            write_error(server, index, &text);
             return Called::Done;
         }
     };

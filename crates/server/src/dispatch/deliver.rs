@@ -13,7 +13,7 @@ pub use crate::server::client::messages::{check_output_limit, note_output, note_
 use crate::server::client::messages::{publish, quoted, send};
 use crate::server::client::tracking;
 use crate::server::client::watch::{Watched, WatchedKey, Watches};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server, secrets};
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;
@@ -282,7 +282,7 @@ pub(super) fn feed_monitors(server: &mut Server, index: ClientIndex, argv: &[&[u
             client.addr.clone()
         }
     );
-    for arg in argv {
+    for arg in secrets::redact(&server.commands, argv) {
         line.push(' ');
         line.push_str(&quoted(arg));
     }

@@ -34,6 +34,7 @@ use crate::resp::{CommandError, Reply};
 use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
+use crate::server::secrets;
 use crate::server::table::CommandEntry;
 use crate::server::{Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest};
 use crate::spec::{CommandInfo, Flags};
@@ -202,7 +203,7 @@ fn wrong_arity(entry: &CommandEntry) -> CommandError {
 
 #[inline(never)]
 pub(crate) fn lookup_command(table: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let Some(mut id) = table.lookup(argv[0]) else { return Err(unknown_command(argv)) };
+    let Some(mut id) = table.lookup(argv[0]) else { return Err(unknown_command(table, argv)) };
     if !table.entry(id).subcommands.is_empty()
         && let Some(sub) = argv.get(1)
     {
@@ -234,7 +235,9 @@ fn close_http_client(clients: &mut Clients, actions: &mut Vec<Action>, index: Cl
 }
 
 /// The error for a command that does not exist, with its name and the beginning of its arguments.
-fn unknown_command(argv: &[&[u8]]) -> CommandError {
+fn unknown_command(table: &CommandTable, argv: &[&[u8]]) -> CommandError {
+    // A command with secrets is unknown if `rename-command` has removed it, or in another mode of the server.
+    let argv = secrets::redact(table, argv);
     let mut args = String::new();
     for arg in &argv[1..] {
         if args.len() >= 128 {

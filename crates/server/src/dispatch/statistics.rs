@@ -9,7 +9,7 @@ use crate::replication::Replication;
 use crate::server::metrics::Metrics;
 use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats};
+use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats, secrets};
 use crate::spec::Flags;
 
 /// The statistics that a call updates. Functions that take this context cannot change or propagate data.
@@ -108,13 +108,14 @@ pub(super) fn count(
             *cx.now,
             cx.clients,
             index,
-            argv,
+            &secrets::redact(cx.commands, argv),
             [us, request_bytes as u64, reply_bytes as u64].map(Some),
         );
     }
 }
 
-/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes.
+/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes. `argv`
+/// must have no secrets.
 #[cold]
 pub(super) fn log_command(
     metrics: &mut Metrics,

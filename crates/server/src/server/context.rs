@@ -142,11 +142,6 @@ impl ServerContext<'_> {
         self.server.clients.get_mut(self.client).expect("the asking client is connected")
     }
 
-    /// Keeps an argument out of logs and from monitors.
-    pub fn redact(&mut self, index: usize) {
-        self.server.redacted.push(index);
-    }
-
     /// The client's user, unless that is allowed everything.
     pub fn restricted_user(&self) -> Option<&User> {
         let client = self.server.clients.get(self.client)?;

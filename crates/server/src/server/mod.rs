@@ -35,6 +35,7 @@ pub mod proxy;
 pub(crate) mod scan_cursor;
 pub mod scripting;
 pub mod search;
+pub(crate) mod secrets;
 pub mod sliced;
 pub mod slot_migration;
 pub mod slot_transfer;
@@ -326,8 +327,6 @@ pub struct Server {
     pub is_over: bool,
     /// Bytes in use at startup.
     pub startup_memory: usize,
-    /// Indexes of the running command's arguments that logs and monitors must not show.
-    pub redacted: Vec<usize>,
     /// The memory of all clients, which maxmemory-clients limits.
     pub client_memory: usize,
 }

@@ -13,6 +13,7 @@ use super::absent::ABSENT;
 use super::client::describe::describe;
 use super::client::messages::write_error;
 use super::overload::Overload;
+use super::secrets::REDACTED;
 use super::table::{CommandId, CommandTable};
 use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats, audit};
 
@@ -208,7 +209,9 @@ pub fn note_denied(
 pub fn note_failed_login(server: &mut Server, client: ClientId, object: &[u8], user: &[u8], context: Context) {
     let Some(index) = server.clients.index_of(client) else { return };
     let object = logged(object);
-    let user = logged(user);
+    // The client may have swapped the name and the password.
+    let is_password = server.acl.user(user).is_none() && server.acl.is_password(user);
+    let user = logged(if is_password { REDACTED.as_bytes() } else { user });
     note(server, index, Refusal { reason: Reason::Auth, context, object, user });
 }
 

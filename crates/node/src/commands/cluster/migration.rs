@@ -127,9 +127,6 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     let argv = cx.argv;
     let mut at = 2;
     let is_auth = |at: usize| argv.get(at).is_some_and(|word| word.eq_ignore_ascii_case(b"AUTH"));
-    for at in (4..argv.len()).filter(|&at| is_auth(at - 1) || is_auth(at - 2)) {
-        cx.redact(at);
-    }
     cluster_of(cx)?;
     import::check_can_begin(cx.server)?;
     let mut groups: Vec<(SlotSet, NodeKey, _)> = Vec::new();

@@ -49,9 +49,6 @@ const AUTH: Command = Command {
     handler: Handler::Server(auth),
 };
 fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
-    for index in 1..cx.argv.len() {
-        cx.redact(index);
-    }
     let (user, password) = match *cx.argv {
         [_, password] => {
             if cx.server.acl.default_user().no_password {
@@ -158,10 +155,6 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut name = None;
     while let Some(option) = args.next() {
         if option.eq_ignore_ascii_case(b"auth") && args.left() >= 2 {
-            let at = args.position();
-            for index in at..at + 2 {
-                cx.redact(index);
-            }
             credentials = Some((args.required()?, args.required()?));
         } else if option.eq_ignore_ascii_case(b"setname") && args.left() >= 1 {
             let given = args.required()?;

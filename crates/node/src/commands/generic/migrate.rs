@@ -72,10 +72,8 @@ fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
             replaces = true;
         } else if args.left() >= 2 && args.take_word("AUTH") {
             auth = vec![b"AUTH".to_vec(), args.required()?.to_vec()];
-            cx.server.redacted.push(position + 1);
         } else if args.left() >= 3 && args.take_word("AUTH2") {
             auth = vec![b"AUTH".to_vec(), args.required()?.to_vec(), args.required()?.to_vec()];
-            cx.server.redacted.extend([position + 1, position + 2]);
         } else if args.take_word("KEYS") {
             if !cx.argv[3].is_empty() {
                 return Err(CommandError::err(

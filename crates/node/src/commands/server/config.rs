@@ -7,7 +7,7 @@ use russet_server::internal::{config_rewrite, next_start};
 use crate::base::disk::reason;
 use crate::config::rewrite::Extent;
 use crate::config::set::{self, Permit};
-use crate::config::{Config, Directive, Flags as DirectiveFlags, ProtectedFrom};
+use crate::config::{Config, Directive, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::prelude::*;
@@ -216,11 +216,6 @@ const FILE_DIRECTIVES: [&str; 4] = ["appendonly", "dbfilename", "dir", "save"];
 
 fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     let rest = &cx.argv[2..];
-    for (index, pair) in rest.chunks(2).enumerate() {
-        if Directive::find(pair[0]).is_some_and(|directive| directive.flags.contains(DirectiveFlags::SENSITIVE)) {
-            cx.redact(2 + index * 2 + 1);
-        }
-    }
     if !rest.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }

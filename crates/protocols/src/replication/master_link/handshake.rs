@@ -102,7 +102,7 @@ impl Master {
                 if *auth {
                     *auth = false;
                     if error.is_some() {
-                        log::warning(&format!("Unable to AUTH to MASTER: {line}"));
+                        log::warning(&format!("Unable to AUTH to MASTER: {}", log::without_quoted_arguments(line)));
                         return Some(Step::GiveUp);
                     }
                 } else if let Some(error) = error {

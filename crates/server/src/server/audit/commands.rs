@@ -6,10 +6,10 @@
 use super::record::{Record, text};
 use crate::acl::catalog::category;
 use crate::config::{Directive, Shape};
+use crate::server::secrets::REDACTED;
 use crate::server::table::CommandEntry;
 use crate::server::{CommandId, Server};
 
-const REDACTED: &str = "(redacted)";
 /// A longer ACL selector is redacted as a whole, which bounds the length of a line.
 const SELECTOR_BYTES_MAX: usize = 1024;
 
@@ -71,7 +71,7 @@ const TABLE: &[(Harmless, &str)] = &[
 
 const PLAIN_RULES: &str = "on off nopass resetpass reset allkeys resetkeys allchannels resetchannels allcommands \
                            nocommands alldbs resetdbs clearselectors ~* &* %R~* %W~* %RW~*";
-const SENTINEL_OPTIONS: &str = "down-after-milliseconds failover-timeout parallel-syncs quorum auth-pass auth-user \
+pub(in crate::server) const SENTINEL_OPTIONS: &str = "down-after-milliseconds failover-timeout parallel-syncs quorum auth-pass auth-user \
                                 notification-script client-reconfig-script rename-command sentinel-user sentinel-pass \
                                 announce-ip announce-port announce-hostnames resolve-hostnames loglevel";
 

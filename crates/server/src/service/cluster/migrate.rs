@@ -266,9 +266,9 @@ fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
     let epoch = server.propagation.epoch();
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
-    let error = line
-        .strip_prefix(b"-")
-        .map(|text| format!("ERR Target instance replied with error: {}", String::from_utf8_lossy(text)));
+    let error = line.strip_prefix(b"-").map(String::from_utf8_lossy);
+    let error =
+        error.map(|text| format!("ERR Target instance replied with error: {}", log::without_quoted_arguments(&text)));
     match sent {
         Sent::Select(db) if error.is_none() => way.selected = db,
         Sent::Restore { key, is_wide: false, .. } if is_foreign(line) => {
