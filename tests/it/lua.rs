@@ -156,3 +156,25 @@ fn the_c_api_refuses_to_run_a_file() {
     };
     assert_eq!(result.expect("an error message"), "loading files is not supported");
 }
+
+#[test]
+fn scripts_see_no_heap_address() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    for (expression, expected) in [
+        ("tostring({})", "table: <opaque>"),
+        ("tostring(type)", "function: <opaque>"),
+        ("tostring(redis.call)", "function: <opaque>"),
+        ("tostring(function() end)", "function: <opaque>"),
+        ("tostring(coroutine.create(function() end))", "thread: <opaque>"),
+        ("tostring(cjson.null)", "userdata: <opaque>"),
+        ("error(function() end)", "ERR function: <opaque>"),
+        ("_G[{}]", "variable 'table: <opaque>'"),
+        ("string.format('%s', {})", "string expected, got table"),
+        ("string.format('%p', {})", "invalid option '%p'"),
+        ("tostring(setmetatable({}, {__tostring = function() return 'own text' end}))", "own text"),
+        ("tostring(1.5) .. tostring(nil) .. tostring(true)", "1.5niltrue"),
+    ] {
+        let reply = node.ask(&format!("EVAL \"return {expression}\" 0"));
+        assert!(reply.contains(expected) && !reply.contains("0x"), "{expression}: {reply}");
+    }
+}

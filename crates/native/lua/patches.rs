@@ -61,6 +61,13 @@ pub const PATCHES: &[Patch] = &[
     Patch { file: "lauxlib.c", old: "typedef struct LoadS {", new: "#endif\ntypedef struct LoadS {", count: 1 },
     Patch { file: "loslib.c", old: "  {\"date\",", new: "#if 0\n  {\"date\",", count: 1 },
     Patch { file: "loslib.c", old: "  {NULL, NULL}", new: "#endif\n  {NULL, NULL}", count: 1 },
+    // `tostring` reveals no heap address, which would help to exploit a memory error. The text is that of Redis 8.12.
+    Patch {
+        file: "lbaselib.c",
+        old: r#""%s: %p", luaL_typename(L, 1), lua_topointer(L, 1)"#,
+        new: r#""%s: <opaque>", luaL_typename(L, 1)"#,
+        count: 1,
+    },
     // `load`, `table.foreach`, `foreachi` and `sort` can run for minutes without a VM instruction. Count each of their
     // steps as five instructions, so that the hook can suspend or kill the script.
     Patch {

@@ -62,6 +62,10 @@ const ALLOWED: &[Allowance] = &[
         |_, got, wanted| got.replace("-nan", "nan") == wanted.replace("-nan", "nan"),
         "the sign of what is no number depends on the library of C",
     ),
+    (
+        |_, got, wanted| got.replace("userdata: <opaque>", "userdata: (nil)") == wanted,
+        "Redis 8.2 shows the address of `cjson.null`; 8.12 does not",
+    ),
 ];
 
 struct Scripts {
