@@ -138,7 +138,7 @@ pub(super) fn start(config: &Config, role: Role) {
         };
         if destination.has_syslog {
             let priority = [libc::LOG_DEBUG, libc::LOG_INFO, libc::LOG_NOTICE, libc::LOG_WARNING][level as usize];
-            sys::syslog(priority, text);
+            sys::syslog(priority, &one_line(text).to_string());
         }
     }));
 }
@@ -245,7 +245,7 @@ fn format_line(
     fmt::from_fn(move |out| match format {
         LogFormat::Legacy => {
             let mark = [".", "-", "*", "#"][level as usize];
-            writeln!(out, "{pid}:{role_letter} {time} {mark} {text}")
+            writeln!(out, "{pid}:{role_letter} {time} {mark} {}", one_line(text))
         }
         LogFormat::Logfmt => {
             write!(out, "pid={pid} role={role} timestamp=\"{time}\" level={name} message=\"")?;
@@ -261,10 +261,28 @@ fn format_line(
     })
 }
 
+/// Escapes control characters, so that a client's text can neither forge a line nor control the reader's terminal.
+fn one_line(text: &str) -> impl Display {
+    fmt::from_fn(move |out| {
+        for c in text.chars() {
+            if is_escaped(c) {
+                write!(out, "{}", c.escape_default())?;
+            } else {
+                out.write_char(c)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+fn is_escaped(c: char) -> bool {
+    c.is_control() && c != '\t'
+}
+
 fn logfmt_char(c: char) -> char {
     match c {
         '"' => '\'',
-        '\n' | '\r' => ' ',
+        c if is_escaped(c) => ' ',
         c => c,
     }
 }
@@ -286,10 +304,10 @@ mod tests {
         let line = |format| {
             format_line(format, 7, ('M', "primary"), "T", Level::Notice, "a\"b\\c\td\n\u{1}\u{e9}").to_string()
         };
-        assert_eq!(line(LogFormat::Legacy), "7:M T * a\"b\\c\td\n\u{1}\u{e9}\n");
+        assert_eq!(line(LogFormat::Legacy), "7:M T * a\"b\\c\td\\n\\u{1}\u{e9}\n");
         assert_eq!(
             line(LogFormat::Logfmt),
-            "pid=7 role=primary timestamp=\"T\" level=notice message=\"a'b\\c\td \u{1}\u{e9}\"\n"
+            "pid=7 role=primary timestamp=\"T\" level=notice message=\"a'b\\c\td  \u{e9}\"\n"
         );
         assert_eq!(
             line(LogFormat::Json),

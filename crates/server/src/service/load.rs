@@ -96,7 +96,7 @@ fn read_manifest(cx: &mut PersistenceContext<'_>) -> bool {
         }
         Err(bad) => {
             for line in bad.report().iter() {
-                log::unlimited_warning(line);
+                log::unlimited_warning(line.trim());
             }
             false
         }
