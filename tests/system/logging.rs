@@ -189,3 +189,42 @@ fn a_closed_client_is_identified_unless_user_data_are_hidden() {
         }
     }
 }
+
+#[test]
+fn a_client_cannot_begin_a_line_of_the_log() {
+    let server = Server::start(&[]);
+    wait_until("it serves", || server.ask("DBSIZE") == ":0");
+    server.ask(r#"EVAL "redis.log(redis.LOG_WARNING, ARGV[1])" 0 "script\r\nforged\x1b[2J""#);
+    server.ask(r#"DEBUG LOG "debug\nforged""#);
+    server.ask(r#"DEBUG LOG "plain\ttext \\n""#);
+    for text in [r"script\r\nforged\u{1b}[2J", r"debug\nforged", "plain\ttext \\n\n"] {
+        server.assert_logged(text);
+    }
+    assert!(!server.log().lines().any(|line| line.starts_with("forged")), "{}", server.log());
+}
+
+#[test]
+fn errors_of_loading_quote_user_data_only_if_that_is_allowed() {
+    let request = |words: &[&str]| {
+        let bulks: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        format!("*{}\r\n{bulks}", words.len())
+    };
+    let create = request(&["XGROUP", "CREATE", "k", "g", "0", "MKSTREAM"]);
+    let set_id = request(&["XGROUP", "SETID", "k", "PRIVATE", "0"]);
+    let library = "#!lua name=library\nlocal x = 1 x PRIVATE";
+    for (records, event) in [
+        (b"\0\x07PRIVATE\x01v\0\x07PRIVATE\x01v".to_vec(), "duplicated key"),
+        ([&[0xf5, library.len() as u8], library.as_bytes()].concat(), "Failed loading functions"),
+        ([b"\xf2", create.as_bytes(), b"\xf2", set_id.as_bytes()].concat(), "between the keys"),
+    ] {
+        for hides in ["yes", "no"] {
+            let server = Server::start(&["--hide-user-data-from-log", hides]);
+            wait_until("it serves", || server.ask("DBSIZE") == ":0");
+            let file = [b"VALKEY081\xfe\0".as_slice(), &records, b"\xff\0\0\0\0\0\0\0\0"].concat();
+            std::fs::write(server.dir.join("dump.rdb"), file).expect("a file");
+            assert!(server.ask("DEBUG RELOAD NOSAVE").starts_with("-ERR"), "{event}");
+            server.assert_logged(event);
+            assert_eq!(server.log().contains("PRIVATE"), hides == "no", "{}", server.log());
+        }
+    }
+}

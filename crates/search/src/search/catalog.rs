@@ -435,7 +435,9 @@ pub fn rename_for_shard(words: &mut Words) {
 fn warn(name: &[u8], result: Result<usize, CommandError>) {
     if let Err(error) = result {
         let name = name.escape_ascii().to_string();
-        log::unlimited_warning(&format!("Search index or alias '{}' was not loaded: {error}", log::user_data(&name)));
+        let error = error.to_string();
+        let name = log::user_data(&name);
+        log::unlimited_warning(&format!("Search index or alias '{name}' was not loaded: {}", log::user_data(&error)));
     }
 }
 

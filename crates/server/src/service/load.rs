@@ -182,7 +182,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             }
             Loaded::Function(code) => {
                 let added = script_libraries::add_library_of_file(server, &code, on_existing);
-                added.err().map(|why| Err(LoadError::Function(format!("Failed loading functions: {why}"))))
+                added.err().map(|why| Err(function_error(&why)))
             }
             Loaded::Catalog(catalog) => {
                 match &mut state.aside {
@@ -249,7 +249,7 @@ fn install_loaded_dataset(
 ) -> Result<LoadReport, LoadError> {
     let end = end.and_then(|report| {
         script_libraries::restore_libraries(server, &aside.libraries, script_libraries::OnLibrary::Flush)
-            .map_err(|why| LoadError::Function(format!("Failed loading functions: {why}")))?;
+            .map_err(|why| function_error(&why))?;
         Ok(report)
     });
     match end {
@@ -286,6 +286,11 @@ fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), L
     result.map(drop)
 }
 
+/// The error of a function library may quote its code.
+fn function_error(why: &impl ToString) -> LoadError {
+    LoadError::Function(format!("Failed loading functions: {}", log::user_data(&why.to_string())))
+}
+
 fn repeat(
     server: &mut Server,
     index: ClientIndex,
@@ -303,7 +308,8 @@ fn repeat(
         let name = server.commands.entry(id).full_name.clone();
         if file == russet_data::internal::COMMANDS_IN_RDB {
             return Err(LoadError::Aof(format!(
-                "The command '{name}' between the keys of the RDB file failed: {error}"
+                "The command '{name}' between the keys of the RDB file failed: {}",
+                log::user_data(&error.to_string())
             )));
         }
         propagation_error::report(server, Origin::Aof, &name, &error).map_err(LoadError::Aof)?;

@@ -19,6 +19,7 @@ use super::{
     Algorithm, Definition, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, Field, FieldKind, KeyType, Language, M_MAX,
     Metric, Schema, VectorSpec,
 };
+use crate::base::log;
 use crate::search::arguments::{excerpt, keyword_of, lookup};
 use crate::search::catalog::Catalog;
 use crate::storage::module::{FieldReader, FieldWriter};
@@ -143,13 +144,14 @@ pub(crate) fn load_extended(
             Loader { fields, version, buffer, extension, field_count: 0, blocker: None, ignored: Vec::new() };
         let schema = loader.schema()?;
         let aliases = loader.list(Loader::text)?;
-        let name = excerpt(&schema.name);
+        let name = log::user_data(&excerpt(&schema.name)).to_owned();
         let extension = loader.extension;
         let checked = match loader.blocker {
             Some(feature) => Err(format!("{feature} is not supported")),
-            None => {
-                schema.reparsed(&extension).and_then(|it| it.checked(&extension)).map_err(|error| error.to_string())
-            }
+            None => schema
+                .reparsed(&extension)
+                .and_then(|it| it.checked(&extension))
+                .map_err(|error| log::user_data(&error.to_string()).to_owned()),
         };
         match checked {
             Ok(schema) => {

@@ -456,7 +456,8 @@ fn apply_definitions(server: &mut Server, index: ClientIndex, id: CommandId, arg
     server.update_write_restrictions();
     // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = result {
-        log::unlimited_warning(&format!("Cannot import the {kind} of the source node: {error}"));
+        let error = error.to_string();
+        log::unlimited_warning(&format!("Cannot import the {kind} of the source node: {}", log::user_data(&error)));
     } else if server.propagation.enabled {
         let has_changed = server.keyspace.dirty != dirty;
         deliver::propagate(&mut server.keyspace, &mut server.propagation, DbIndex(0), argv, has_changed);
