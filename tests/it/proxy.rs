@@ -385,6 +385,78 @@ fn the_callers_user_applies_on_the_master() {
 }
 
 #[test]
+fn every_shard_lists_only_the_keys_that_the_user_may_read() {
+    for db in ["0", "1"] {
+        let mut cluster = Proxied::new(&[], db);
+        cluster.on_all(&split_args(b"ACL SETUSER app on nopass ~b +@all").unwrap());
+        cluster.on_all(&split_args(b"ACL SETUSER agent on nopass +@all").unwrap());
+        assert_eq!(cluster.pipeline("MSET a 1 b 1 c 1 d 1"), "OK");
+        assert_eq!(cluster.pipeline("SCAN 0 UNFILTERED COUNT 100"), cluster.pipeline("SCAN 0 COUNT 100"));
+        assert_eq!(cluster.pipeline("AUTH app x; KEYS *; RANDOMKEY"), "OK; [b]; b");
+        let mut cursor = "0".to_owned();
+        let mut found = Vec::new();
+        loop {
+            let reply = cluster.pipeline(&format!("SCAN {cursor}")).replace(['[', ']'], "");
+            let mut words = reply.split_whitespace().map(str::to_owned);
+            cursor = words.next().unwrap();
+            found.extend(words);
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert_eq!(found, ["b"]);
+        assert!(cluster.pipeline("SCAN 0 UNFILTERED").starts_with("(error) NOPERM UNFILTERED"));
+        assert!(cluster.pipeline("AUTH agent x; SCAN 0").starts_with("OK; (error) NOPERM"));
+    }
+}
+
+#[test]
+fn the_ordinary_port_of_a_cluster_lists_only_the_keys_that_the_user_may_read() {
+    let mut cluster = Proxied::new(&[], "0");
+    let node = &mut cluster.nodes[0];
+    let others: String = (0..2000).map(|number| format!(" {{a}}other:{number} v")).collect();
+    assert_eq!(node.ask(&format!("MSET {{a}}shop:1 v {{a}}shop:2 v{others}")), "OK");
+    assert_eq!(node.ask("ACL SETUSER default resetkeys ~{a}shop:*"), "OK");
+    for (request, count) in [
+        ("CLUSTER GETKEYSINSLOT 15495 1", 1),
+        ("CLUSTER GETKEYSINSLOT 15495 10", 2),
+        ("CLUSTER GETKEYSINSLOT 15494 10", 0),
+        ("CLUSTERSCAN 0-{a}-0 COUNT 10000", 2),
+    ] {
+        let reply = node.ask(request);
+        assert!(reply.matches("shop").count() == count && !reply.contains("other"), "{request}: {reply}");
+    }
+    assert_eq!(node.ask(&format!("CLUSTER SETSLOT 15495 MIGRATING {:040}", 2)), "OK");
+    assert!(node.ask("CLUSTER GETKEYSINSLOT 15495 10").starts_with("(error) NOPERM"));
+    assert_eq!(node.ask("ACL SETUSER default allkeys"), "OK");
+    assert!(node.ask("CLUSTER GETKEYSINSLOT 15495 10").contains("other"));
+}
+
+#[test]
+fn a_relayed_subscription_belongs_to_the_user_who_made_it() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.on_all(&split_args(b"ACL SETUSER first on nopass &* +@all").unwrap());
+    cluster.on_all(&split_args(b"ACL SETUSER second on nopass &* +@all").unwrap());
+    cluster.pipeline("HELLO 3 AUTH first x; SSUBSCRIBE b; AUTH second x");
+    cluster.on_all(&split_args(b"ACL SETUSER second resetchannels &c").unwrap());
+    assert!(cluster.pipeline("SSUBSCRIBE c").ends_with("Unsubscribe from them first"));
+    cluster.nodes[1].ask("SPUBLISH b news");
+    cluster.settle();
+    assert_eq!(cluster.nodes[0].read("a").as_deref(), Some(">[smessage b news]"));
+    cluster.on_all(&split_args(b"ACL SETUSER first resetchannels").unwrap());
+    cluster.settle();
+    assert!(!cluster.nodes[0].is_connected("a"));
+}
+
+#[test]
+fn a_second_user_adds_to_the_relayed_subscriptions_that_it_may_have_too() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.on_all(&split_args(b"ACL SETUSER second on nopass &b &c +@all").unwrap());
+    let replies = cluster.pipeline("HELLO 3; SSUBSCRIBE b; AUTH second x; SSUBSCRIBE c");
+    assert!(replies.ends_with(">[ssubscribe c (int) 2]"), "{replies}");
+}
+
+#[test]
 fn a_message_that_exceeds_a_bus_packet_is_not_sent() {
     let mut cluster = Proxied::new(&[], "0");
     let server = &mut cluster.nodes[0].node.server;

@@ -2,6 +2,8 @@
 
 use super::gates::{self, Verdict};
 use super::{Flow, memory, proxy_link, reject, transaction};
+use crate::acl::Acl;
+use crate::pubsub::Kind;
 use crate::resp::CommandError;
 use crate::scripting::Sha;
 use crate::server::context::BigArg;
@@ -101,6 +103,13 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         Route::Anywhere if publishes_elsewhere(id) => return Verdict::Forward,
         Route::Watch if in_multi => {}
         Route::Subscribe(kind) if session.is_idle() => {
+            let is_relayed = argv[1..].iter().any(|name| proxy::is_relayed(kind, name));
+            if is_relayed && !may_take_over_relay(&server.acl, client) {
+                return Verdict::Refuse(CommandError::coded(
+                    "NOPERM This user may not use the channels that the connection has from its previous user. \
+                     Unsubscribe from them first",
+                ));
+            }
             let view = View::of(server.cluster.as_deref(), &server.config, server.now);
             let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Verdict::Stop };
             return match server.proxy.subscribe(view, index, client, kind, &argv[1..]) {
@@ -127,6 +136,20 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         return Verdict::Pass;
     }
     gates::check_state(server, index, id, argv)
+}
+
+/// Whether the client's current user may have all of its relayed subscriptions. A further one moves them to links of that
+/// user, and the masters would refuse those that only a previous user may have.
+fn may_take_over_relay(acl: &Acl, client: &Client) -> bool {
+    let (Some(all), Some(user)) = (&client.subscriptions, acl.user(&client.user)) else { return true };
+    if !all.has_had_other_owner(&client.user) {
+        return true;
+    }
+    let kinds = [(Kind::Channel, &all.channels), (Kind::Pattern, &all.patterns), (Kind::Shard, &all.shard_channels)];
+    kinds.into_iter().all(|(kind, names)| {
+        let mut relayed = names.keys().filter(|name| proxy::is_relayed(kind, name));
+        relayed.all(|name| user.allows_channel(name, kind == Kind::Pattern))
+    })
 }
 
 /// Whether the client's transaction is large and has only commands that are routed by their keys. Such a transaction

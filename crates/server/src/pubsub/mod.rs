@@ -24,6 +24,8 @@ pub struct Subscriptions {
     pub shard_channels: BTreeMap<Vec<u8>, Owner>,
     /// The owner of the latest subscription. Further subscriptions of that user share its allocation.
     last_owner: Owner,
+    /// Whether more than one user has subscribed.
+    has_mixed_owners: bool,
     /// The total length of all names.
     name_bytes: usize,
 }
@@ -40,12 +42,18 @@ impl Subscriptions {
             return false;
         }
         if *self.last_owner != *user {
+            self.has_mixed_owners |= !self.is_empty();
             self.last_owner = user.into();
         }
         let owner = self.last_owner.clone();
         self.of(kind).insert(name.to_vec(), owner);
         self.name_bytes += name.len();
         true
+    }
+
+    /// Whether any subscription may have another owner than `user`. It takes constant time.
+    pub(crate) fn has_had_other_owner(&self, user: &[u8]) -> bool {
+        self.has_mixed_owners || *self.last_owner != *user
     }
 
     pub fn remove(&mut self, kind: Kind, name: &[u8]) {
