@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 
-use crate::cluster_tool::harness::{Lab, RUSSET, Writes};
+use crate::cluster_tool::harness::{Lab, RUSSET, Writes, expect};
 use crate::environment;
 use crate::upgrade::released_binary;
 use crate::wait::wait_until;
@@ -122,7 +122,6 @@ fn check_config_warns_only_of_certificates_that_need_attention() {
     for (leaf, ca, directive, warning) in [
         ("modern", "ca", "", ""),
         ("modern", "middle", "", ""),
-        ("modern", "mixed", "", "move it from the CA file to the end of tls-cert-file"),
         ("legacy", "ca", "tls-replication yes", ""),
         ("legacy", "ca", "tls-cluster yes", LEGACY_CERTS),
         ("legacy", "ca", &format!("tls-cluster yes\n{LEGACY_CERTS} yes"), ""),
@@ -136,6 +135,82 @@ fn check_config_warns_only_of_certificates_that_need_attention() {
         let warnings = lab.json("check-config russet.conf")["warnings"].to_string();
         assert!(warnings.contains(warning) && (warnings == "[]") == warning.is_empty(), "{directive}: {warnings}");
     }
+}
+
+const LONE_INTERMEDIATE: &str = "move it from the CA file to the end of tls-cert-file";
+
+/// Writes the concatenation of some certificates to `{name}.crt`.
+fn concatenate(lab: &Lab, name: &str, parts: &[&str]) {
+    let read = |part: &&str| fs::read_to_string(lab.dir.join(format!("{part}.crt"))).unwrap();
+    fs::write(lab.dir.join(format!("{name}.crt")), parts.iter().map(read).collect::<String>()).unwrap();
+}
+
+#[test]
+fn check_config_refuses_a_lone_intermediate_only_if_it_would_admit_strangers() {
+    let lab = lab_with_certificates();
+    let cross_sign = "x509 -in middle.crt -CA other.crt -CAkey other.key -out cross.crt";
+    expect(Command::new("openssl").args(cross_sign.split(' ')).current_dir(&lab.dir), 0, "");
+    let no_clients = "tls-auth-clients no";
+    for (own, trusted, directives, is_refused) in [
+        (&["modern"][..], &["other", "middle"][..], "", true),
+        (&["modern"], &["other", "middle"], "tls-auth-clients optional", true),
+        (&["modern"], &["other", "middle"], "tls-expected-peer-name modern", true),
+        (&["modern"], &["other", "middle"], &format!("{no_clients}\ntls-replication yes"), true),
+        (&["modern"], &["other", "middle"], &format!("{no_clients}\ntls-cluster yes"), true),
+        (&["modern", "middle"], &["other", "middle"], "", true),
+        // The two remedies.
+        (&["modern", "middle"], &["other"], "", false),
+        (&["modern"], &["other", "middle", "root"], "", false),
+        (&["modern"], &["middle"], "", false),
+        (&["modern"], &["middle", "cross", "other"], "", false),
+        (&["modern"], &["other", "middle"], no_clients, false),
+        (&["modern"], &["mixed"], &format!("{no_clients}\ntls-cluster yes\ntls-expected-peer-name modern"), false),
+    ] {
+        concatenate(&lab, "own", own);
+        concatenate(&lab, "trusted", trusted);
+        let files = "tls-cert-file own.crt\ntls-key-file modern.key\ntls-ca-cert-file trusted.crt";
+        fs::write(lab.dir.join("russet.conf"), format!("tls-port 1\n{files}\n{directives}\n")).unwrap();
+        let output = lab.tool("check-config russet.conf").output().unwrap();
+        let names_remedy = String::from_utf8_lossy(&output.stderr).contains(LONE_INTERMEDIATE);
+        let verdict = (!output.status.success(), names_remedy);
+        assert_eq!(verdict, (is_refused, is_refused), "{own:?} {trusted:?} {directives}: {output:?}");
+    }
+}
+
+#[test]
+fn a_lone_intermediate_stops_the_start_before_any_file_is_written() {
+    let lab = lab_with_certificates();
+    let dir = lab.dir.join("0");
+    fs::create_dir(&dir).unwrap();
+    let options = tls_options(0, "modern") + " --tls-ca-cert-file ../mixed.crt --logfile log --pidfile pid";
+    // Without the refusal, the server would exit only later, because it cannot create this socket.
+    let line = format!("--port @0 --bind 127.0.0.1 {options} --unixsocket missing/socket");
+    expect(lab.tool(&line).current_dir(&dir), 1, LONE_INTERMEDIATE);
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+}
+
+#[test]
+fn a_running_server_keeps_its_cas_instead_of_loading_a_lone_intermediate() {
+    let mut lab = lab_with_certificates();
+    concatenate(&lab, "trusted", &["other"]);
+    concatenate(&lab, "own", &["modern", "middle"]);
+    let files = "--tls-cert-file ../own.crt --tls-key-file ../modern.key --tls-ca-cert-file ../trusted.crt";
+    lab.start(0, RUSSET, &format!("--tls-port @6 {files} --tls-auto-reload-interval 1"));
+    lab.ok("ping @0 --wait 60");
+    let assert_only_the_own_client_is_admitted = || {
+        lab.ok("ping @6 --cacert root.crt --cert other.crt --key other.key");
+        lab.fails("ping @6 --cacert root.crt --cert legacy.crt --key legacy.key", "");
+    };
+    lab.fails("cli @0 -e CONFIG SET tls-ca-cert-file ../mixed.crt", LONE_INTERMEDIATE);
+    assert_only_the_own_client_is_admitted();
+
+    fs::rename(lab.dir.join("mixed.crt"), lab.dir.join("trusted.crt")).unwrap();
+    let log = || fs::read_to_string(lab.dir.join("0/log")).unwrap();
+    wait_until("the reload is refused", || log().contains("keeping the previous configuration"));
+    assert_only_the_own_client_is_admitted();
+
+    lab.ok("cli @0 -e CONFIG SET tls-auth-clients no");
+    lab.fails("cli @0 -e CONFIG SET tls-auth-clients yes", LONE_INTERMEDIATE);
 }
 
 /// The client is the OpenSSL that comes with Valkey, because Debian's lacks ML-KEM.

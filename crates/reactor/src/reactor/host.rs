@@ -200,8 +200,10 @@ impl RealHost {
 
     /// Reads the TLS files if TLS is enabled, and stores the configuration for the event loop to install.
     fn configure_tls(&mut self, config: &Config) -> Result<(), String> {
-        let made = tls::configure(config);
-        let made = made.map_err(|()| "Unable to update TLS configuration. Check server logs.".to_owned())?;
+        let made = tls::configure(config).map_err(|error| match error {
+            tls::ConfigureError::Invalid => "Unable to update TLS configuration. Check server logs.".to_owned(),
+            tls::ConfigureError::Unsafe(why) => why,
+        })?;
         if made.is_some() {
             self.changes.borrow_mut().tls = made;
         }

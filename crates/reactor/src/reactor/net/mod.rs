@@ -479,7 +479,7 @@ impl MainLoop {
                 log::notice("TLS files changed; reloaded them.");
             }
             Ok(None) => {}
-            Err(()) => log::warning("TLS files changed but cannot be loaded; keeping the previous configuration."),
+            Err(_) => log::warning("TLS files changed but cannot be loaded; keeping the previous configuration."),
         }
     }
 

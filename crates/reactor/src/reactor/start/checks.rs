@@ -53,10 +53,12 @@ pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
 pub(super) fn check(loaded: &Loaded, role: Role, clock: &Clock) -> Result<Checked, StartError> {
     let config = &loaded.config;
     check_modules(&loaded.load_modules, &loaded.module_settings, &loaded.skipped)?;
-    let tls = tls::configure(config);
-    let tls = tls.map_err(|()| StartError::logged("Failed to configure TLS. Check logs for more info."))?;
-    let acl = users::load(config, &loaded.users, role)?;
     let refusal = |why: String| LoadError::Whole(why).report(PRODUCT);
+    let tls = tls::configure(config).map_err(|error| match error {
+        tls::ConfigureError::Invalid => StartError::logged("Failed to configure TLS. Check logs for more info."),
+        tls::ConfigureError::Unsafe(why) => refusal(why).into(),
+    })?;
+    let acl = users::load(config, &loaded.users, role)?;
     exposure::check_requirepass(config, acl.default_user()).map_err(refusal)?;
     match role {
         Role::Server => config.check_bus_exposure().map_err(refusal)?,

@@ -115,7 +115,6 @@ impl<'a> TlsSettings<'a> {
         let server = self.server_identity()?;
         let client = self.client_identity()?;
         let certificates = self.summarize_certificates(&server, client.as_ref());
-        own_chain::warn_of_lone_intermediates(self);
         own_chain::warn_if_refused(self, &server, client.as_ref());
         let bus = self.bus_with(server.clone())?;
         // A client certificate is optional for HTTPS, because health probes have none. The console itself checks for
@@ -311,21 +310,31 @@ pub(super) struct Configured {
     pub(super) times: Vec<Option<SystemTime>>,
 }
 
+/// Why the TLS files cannot be used. The cause has been logged.
+pub(super) enum ConfigureError {
+    /// A file or a directive is invalid.
+    Invalid,
+    /// The trusted CAs would admit strangers. The text names the remedies.
+    Unsafe(String),
+}
+
 /// Builds the inbound and outbound TLS configurations. Returns None if TLS is not enabled. Errors are logged.
-pub(super) fn configure(config: &Config) -> Result<Option<Configured>, ()> {
+pub(super) fn configure(config: &Config) -> Result<Option<Configured>, ConfigureError> {
     if !is_wanted(config) {
         return Ok(None);
     }
     // The times are read before the files: a file that changes while it is read will then show as changed.
     let times = file_times(config);
-    let built = TlsSettings::read(config).and_then(|settings| settings.build_all(times));
-    match built {
-        Ok(configured) => Ok(Some(configured)),
-        Err(why) => {
-            log::warning(&why);
-            Err(())
-        }
+    let invalid = |why: String| {
+        log::warning(&why);
+        ConfigureError::Invalid
+    };
+    let settings = TlsSettings::read(config).map_err(invalid)?;
+    if let Err(why) = own_chain::refuse_lone_intermediates(&settings) {
+        log::warning(&why);
+        return Err(ConfigureError::Unsafe(why));
     }
+    settings.build_all(times).map(Some).map_err(invalid)
 }
 
 /// Parses a space-separated list of names and addresses.

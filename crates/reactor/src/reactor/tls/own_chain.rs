@@ -1,5 +1,6 @@
-//! Completes this node's own chains from its CA file, and warns if other nodes would refuse them. That is no error,
-//! because they may trust other CAs.
+//! Completes this node's own chains from its CA file, and refuses a CA file in which that would admit strangers.
+//!
+//! If other nodes would refuse an own chain, that causes only a warning, because they may trust other CAs.
 
 use std::cmp::Reverse;
 
@@ -12,6 +13,7 @@ use super::restrictions::Restrictions;
 use super::verifier::Peer;
 use super::{TlsSettings, pem_file};
 use crate::base::log;
+use crate::config::TlsAuthClients;
 
 /// The most intermediates that are added. It also ends a cycle of CAs that have signed each other.
 const INTERMEDIATES_MAX: usize = 8;
@@ -22,22 +24,53 @@ pub(super) fn complete(settings: &TlsSettings<'_>, chain: &mut Vec<CertificateDe
     chain.extend(intermediates.iter().map(|intermediate| intermediate.der.clone()));
 }
 
-/// Warns of an intermediate that seems to be in the CA file only to complete an own chain. Redis would not trust it.
-pub(super) fn warn_of_lone_intermediates(settings: &TlsSettings<'_>) {
+/// Fails if an intermediate of an own chain is trusted without its root, beside an unrelated root. It then seems to be
+/// in the CA file only to complete that chain, but would also admit its CA's other customers. Redis would not trust it.
+/// Without any root in the CA file, the operator has evidently chosen the intermediate to verify peers.
+pub(super) fn refuse_lone_intermediates(settings: &TlsSettings<'_>) -> Result<(), String> {
+    if !admits_any_name(settings) || !settings.trusted.has_root() {
+        return Ok(());
+    }
     let config = settings.config;
     let files = [("tls-cert-file", &config.tls_cert_file), ("tls-client-cert-file", &config.tls_client_cert_file)];
     for (directive, path) in files {
         let chain = pem_file::certificates(&path.display()).unwrap_or_default();
-        let Some(top) = missing_intermediates(settings, &chain).pop() else { continue };
-        if valid_issuer(settings, top).is_none() && settings.trusted.has_root() {
-            log::warning(&format!(
-                "The intermediate {} is among the trusted CAs without its root. Unlike Redis, Russet admits the \
-                 clients and nodes that it has issued. To prevent that, move it from the CA file to the end of \
-                 {directive}; if it is intended, add its root to the CA file",
-                top.describe()
+        if let Some(intermediate) = lone_intermediate(settings, &chain) {
+            return Err(format!(
+                "The intermediate {} of {directive} is among the trusted CAs without its root, so it would admit every \
+                 client and node that it has issued. If it only completes the chain, move it from the CA file to the \
+                 end of {directive}. To trust it, add its root to the CA file",
+                intermediate.describe()
             ));
         }
     }
+    Ok(())
+}
+
+/// Whether a trusted CA's signature suffices for some peer, whatever name its certificate has.
+fn admits_any_name(settings: &TlsSettings<'_>) -> bool {
+    let config = settings.config;
+    let expects_name = !config.tls_expected_peer_name.trim_ascii().is_empty();
+    config.tls_auth_clients != TlsAuthClients::No || (has_tls_links(settings) && !expects_name)
+}
+
+/// The highest trusted CA above `chain`. None if there is none, or if the chain leads to a trusted root.
+fn lone_intermediate<'a>(settings: &'a TlsSettings<'_>, chain: &[CertificateDer<'_>]) -> Option<&'a ChainCertificate> {
+    let algorithms = settings.provider.signature_verification_algorithms.all;
+    let mut highest = None;
+    for certificate in chain.iter().filter_map(ChainCertificate::parse) {
+        let issuers = std::iter::successors(valid_issuer(settings, &certificate), |last| valid_issuer(settings, last));
+        let Some(top) = issuers.take(INTERMEDIATES_MAX).last() else { continue };
+        // A cross-signed CA may be trusted twice, and a root that has expired still restricts its intermediates.
+        let has_root = settings.trusted.with_subject(&top.subject).any(|twin| {
+            twin.certificate.is_self_issued() || !settings.trusted.issuers_of(twin, algorithms).is_empty()
+        });
+        if has_root {
+            return None;
+        }
+        highest = Some(top);
+    }
+    highest
 }
 
 fn missing_intermediates<'a>(settings: &'a TlsSettings<'_>, chain: &[CertificateDer<'_>]) -> Vec<&'a ChainCertificate> {
