@@ -180,6 +180,54 @@ fn a_certificate_from_a_system_ca_must_name_the_host() {
     assert!(first_request(&lab, "ping {port} --cacert crt --sni shop").contains("shop"));
 }
 
+/// Starts a server whose TLS port is `node + 6`, with a self-signed certificate in `{node}.crt`.
+fn start_with_certificate(lab: &mut Lab, node: u16, params: &rcgen::CertificateParams) {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let certificate = params.self_signed(&key).expect("a certificate");
+    fs::write(lab.dir.join(format!("{node}.crt")), certificate.pem()).expect("a file");
+    fs::write(lab.dir.join(format!("{node}.key")), key.serialize_pem()).expect("a file");
+    let files = format!("--tls-cert-file ../{node}.crt --tls-key-file ../{node}.key --tls-auth-clients no");
+    lab.start(node, RUSSET, &format!("--cluster-enabled no --tls-port @{} {files}", node + 6));
+    lab.ok(&format!("ping @{node} --wait 60"));
+}
+
+#[test]
+fn no_tool_sends_its_password_to_a_server_with_another_name() {
+    let mut lab = Lab::new();
+    start_with_certificate(&mut lab, 0, &rcgen::CertificateParams::new(["other.example".to_owned()]).expect("a name"));
+    let config = format!("bind localhost\nport 0\ntls-port {}\ntls-ca-cert-file 0.crt\nrequirepass pw", lab.port(6));
+    fs::write(lab.dir.join("tool.conf"), config).expect("a file");
+    for (line, code) in [
+        ("ping localhost:@6", 1),
+        ("ping rediss://localhost:@6", 1),
+        ("ping @6 --sni localhost", 1),
+        ("cli -h localhost -p @6", 1),
+        ("check localhost:@6", 3),
+        ("cluster status localhost:@6", 1),
+        ("estimate localhost:@6", 1),
+        ("migrate localhost:@6 @6 --dry-run", 1),
+        ("migrate --copy localhost:@6 localhost:@6 --dry-run --wait 0", 1),
+    ] {
+        expect(&mut lab.tool(&format!("{line} --cacert 0.crt -a pw")), code, "pass that name with --peer-name");
+    }
+    lab.fails("ping --config tool.conf", "only valid for DnsName(\"other.example\")");
+    assert!(!lab.call::<String>(0, "INFO commandstats").contains("cmdstat_auth"));
+
+    for line in ["ping @6", "ping localhost:@6 --peer-name other.example", "ping localhost:@6 --sni other.example"] {
+        lab.ok(&format!("{line} --cacert 0.crt"));
+    }
+}
+
+#[test]
+fn a_private_certificate_may_have_the_hostname_as_its_common_name() {
+    let mut lab = Lab::new();
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
+    start_with_certificate(&mut lab, 0, &params);
+    lab.ok("ping localhost:@6 --cacert 0.crt");
+    lab.fails("ping localhost:@6 --cacert 0.crt --sni other", "--peer-name");
+}
+
 #[test]
 fn each_node_may_have_a_certificate_for_its_announced_hostname() {
     let (mut lab, mut bundle) = (Lab::new(), String::new());
@@ -198,6 +246,8 @@ fn each_node_may_have_a_certificate_for_its_announced_hostname() {
     lab.ok("cluster create @0 @1 --replicas 0 --yes --wait 60");
     let call = || lab.tool("cluster call rediss://localhost:@2 PING").env("SSL_CERT_FILE", "bundle").output();
     wait_until(|| call().is_ok_and(|output| String::from_utf8_lossy(&output.stdout).matches("PONG").count() == 2));
+    // The other node is listed by its IP address, so its certificate need not have the name of the first.
+    assert_eq!(lab.ok("cluster call localhost:@2 --cacert bundle PING").matches("PONG").count(), 2);
     lab.fails("ping @2", "does this port require TLS?");
 }
 

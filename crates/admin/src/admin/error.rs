@@ -57,6 +57,8 @@ pub enum TlsFault {
     CertificateRequired,
     /// No trusted certificate has signed the node's certificate.
     UnknownIssuer,
+    /// The node's certificate lacks the required name.
+    WrongName,
 }
 
 impl Error {
@@ -78,6 +80,9 @@ impl Error {
         let fault = match cause.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::AlertReceived(AlertDescription::CertificateRequired)) => TlsFault::CertificateRequired,
             Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => TlsFault::UnknownIssuer,
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => TlsFault::WrongName,
             _ => return self,
         };
         Error { origin: Origin::Tls(fault), ..self }

@@ -62,10 +62,10 @@ pub(super) struct ConnectionOptions {
     /// Private key of that certificate
     #[arg(long, global = true, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Require this name in the nodes' certificates
+    /// Require this name in the nodes' certificates [default: --sni, or the hostname]
     #[arg(long, global = true, value_name = "NAME")]
     peer_name: Option<String>,
-    /// Server name to send in the TLS handshake [default: the hostname]
+    /// Server name to send in the TLS handshake, and to verify [default: the hostname]
     #[arg(long, global = true, value_name = "NAME")]
     sni: Option<String>,
     /// Time limit for connecting and for each reply
@@ -188,6 +188,9 @@ pub(super) fn with_missing_option(error: Error) -> Error {
         Some(TlsFault::UnknownIssuer) => {
             error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
         }
+        Some(TlsFault::WrongName) => error.with_hint(
+            "If this is the right server, connect by a name that its certificate has, or pass that name with --peer-name.",
+        ),
         None if error.code() == "NOAUTH" => {
             error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use russet_reactor::internal::public_server_client;
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,7 +18,10 @@ use crate::reactor::TlsSettings;
 
 #[derive(Clone)]
 pub(super) struct TlsClient {
-    connector: TlsConnector,
+    /// For a server that is dialed by its hostname, or named by `--sni`.
+    by_name: TlsConnector,
+    /// For a server that is dialed by its IP address.
+    by_address: TlsConnector,
     /// The server name from `--sni`.
     name: Option<ServerName<'static>>,
     /// The hostnames that the nodes of a cluster announce.
@@ -32,14 +35,21 @@ impl TlsClient {
         let has_ca = !config.tls_ca_cert_file.is_empty() || !config.tls_ca_cert_dir.is_empty();
         let system = if has_ca { Vec::new() } else { system_certificates()? };
         let settings = TlsSettings::read(&config)?.trusting(&system);
-        // Anyone can obtain a certificate from a public CA, so its name must be verified.
-        let verifies_dialed_name = !has_ca && config.tls_expected_peer_name.trim_ascii().is_empty();
-        let client = if verifies_dialed_name { public_server_client(&settings)? } else { settings.client()? };
-        let mut client = Arc::unwrap_or_clone(client);
-        client.enable_sni = true;
+        let (by_name, by_address) = if !config.tls_expected_peer_name.trim_ascii().is_empty() {
+            let client = settings.client()?;
+            (client.clone(), client)
+        } else if has_ca {
+            // Nodes know each other by address, so their certificates need not list it.
+            (settings.client_of_named_server()?, settings.client()?)
+        } else {
+            // Anyone can obtain a certificate from a public CA, so some name must always be verified.
+            let client = settings.client_of_public_server()?;
+            (client.clone(), client)
+        };
         let name = sni.map(|name| name.to_owned().try_into().map_err(|_| format!("--sni: {name} is not a hostname")));
         Ok(TlsClient {
-            connector: Arc::new(client).into(),
+            by_name: with_sni(by_name),
+            by_address: with_sni(by_address),
             name: name.transpose()?,
             announced: Arc::default(),
             seed_name: seed_host.and_then(hostname),
@@ -52,21 +62,30 @@ impl TlsClient {
     }
 
     pub(super) async fn connect(&self, address: &Address) -> io::Result<TlsStream<TcpStream>> {
-        let handshake = async |name: Option<ServerName<'static>>| {
+        let handshake = async |connector: &TlsConnector, name: Option<ServerName<'static>>| {
             let stream = connect_tcp(address).await?;
-            self.connector.connect(name.unwrap_or(stream.peer_addr()?.ip().into()), stream).await
+            connector.connect(name.unwrap_or(stream.peer_addr()?.ip().into()), stream).await
         };
         let given = self.name.clone().or_else(|| hostname(&address.host));
+        if given.is_some() {
+            return handshake(&self.by_name, given).await;
+        }
         let announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned();
-        if given.is_none() && announced.is_some() {
-            match handshake(announced).await {
+        if announced.is_some() {
+            match handshake(&self.by_address, announced).await {
                 // The certificate is invalid for that name, but may have the name of the whole cluster.
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
                 result => return result,
             }
         }
-        handshake(given.or_else(|| self.seed_name.clone())).await
+        handshake(&self.by_address, self.seed_name.clone()).await
     }
+}
+
+fn with_sni(client: Arc<ClientConfig>) -> TlsConnector {
+    let mut client = Arc::unwrap_or_clone(client);
+    client.enable_sni = true;
+    Arc::new(client).into()
 }
 
 /// The host as a TLS server name. None for an IP address.

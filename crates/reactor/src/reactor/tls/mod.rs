@@ -109,6 +109,22 @@ impl<'a> TlsSettings<'a> {
         self.client_with(self.client_identity()?, Peer::Server)
     }
 
+    /// Like [`TlsSettings::client`], but the server's certificate must have the name that was dialed.
+    ///
+    /// # Errors
+    /// A description of the problem, for the log.
+    pub fn client_of_named_server(&self) -> Result<Arc<ClientConfig>, String> {
+        self.client_with(self.client_identity()?, Peer::NamedServer)
+    }
+
+    /// Like [`TlsSettings::client_of_named_server`], but a common name does not count, as public CAs require.
+    ///
+    /// # Errors
+    /// A description of the problem, for the log.
+    pub fn client_of_public_server(&self) -> Result<Arc<ClientConfig>, String> {
+        self.client_with(self.client_identity()?, Peer::PublicServer)
+    }
+
     /// Builds the inbound and outbound TLS configurations, and the certificates for INFO.
     /// `times` is the result of `file_times`.
     fn build_all(&self, times: Vec<Option<SystemTime>>) -> Result<Configured, String> {
@@ -274,14 +290,6 @@ impl<'a> TlsSettings<'a> {
         }
         Ok(Inbound { config: Arc::new(server), sessions })
     }
-}
-
-/// Like [`TlsSettings::client`], but the server's certificate must have the name that was dialed.
-///
-/// # Errors
-/// A description of the problem, for the log.
-pub fn public_server_client(settings: &TlsSettings<'_>) -> Result<Arc<ClientConfig>, String> {
-    settings.client_with(settings.client_identity()?, Peer::PublicServer)
 }
 
 /// Whether a node with this certificate is admitted to the bus only under `tls-cluster-allow-legacy-certs`.

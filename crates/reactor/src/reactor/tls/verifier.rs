@@ -40,6 +40,8 @@ pub(super) enum Peer {
     BusNode,
     /// A server. The dialed name is not checked, because nodes know each other by address.
     Server,
+    /// A server of a private CA, whose certificate must have the dialed name. That may be its common name.
+    NamedServer,
     /// A server whose certificate must have the dialed name among its alternative names.
     PublicServer,
 }
@@ -49,7 +51,7 @@ impl Peer {
     pub(super) fn purpose(self) -> Purpose {
         match self {
             Peer::Client | Peer::OptionalClient | Peer::BusNode => Purpose::Client,
-            Peer::Server | Peer::PublicServer => Purpose::Server,
+            Peer::Server | Peer::NamedServer | Peer::PublicServer => Purpose::Server,
         }
     }
 }
@@ -111,7 +113,12 @@ impl Verifier {
         {
             return Ok(());
         }
-        verify_server_name(&ParsedCertificate::try_from(leaf)?, name)
+        match ParsedCertificate::try_from(leaf) {
+            Ok(parsed) => verify_server_name(&parsed, name),
+            // webpki cannot parse a certificate of version 1, which has no other name.
+            Err(_) if uses_common_name => Err(CertificateError::NotValidForName.into()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Checks that the peer holds the key of `leaf`. The function of rustls for this rejects certificates of version 1.
@@ -203,7 +210,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         debug_assert_eq!(self.peer.purpose(), Purpose::Server);
         let names = match self.peer {
-            Peer::PublicServer => std::slice::from_ref(dialed_name),
+            Peer::NamedServer | Peer::PublicServer => std::slice::from_ref(dialed_name),
             _ => &self.expected_names,
         };
         if let Err(refusal) = self.verify(leaf, intermediates, names, now) {
