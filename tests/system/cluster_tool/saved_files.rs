@@ -47,6 +47,60 @@ fn the_client_reads_commands_scripts_and_passwords() {
 }
 
 #[test]
+fn a_rejected_password_names_its_file_and_what_is_odd_in_it() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "requirepass hunter2");
+    let error_of = |line: &str, content: &[u8]| {
+        fs::write(lab.dir.join("saved"), content).expect("a file");
+        let output = lab.tool(line).output().expect("the tool runs");
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(error.contains("WRONGPASS") && !error.contains("hunter"), "{line}: {error}");
+        error
+    };
+    for (content, oddity) in [
+        (&b"hunter2  \n"[..], "ends with a space or a tab"),
+        (b"hunter2\t\r\n", "ends with a space or a tab"),
+        (b" hunter2", "begins with a space or a tab"),
+        (b"hunter2\n  \n", "has an extra line that looks empty"),
+        (b"\r\nhunter2\r\n", "has an extra line that looks empty"),
+        (b"# production\nhunter2\n", "has several lines"),
+        ("hunter2\u{a0}".as_bytes(), "begins or ends with an invisible character"),
+        (b"hunter2\x1a", "begins or ends with an invisible character"),
+        ("hunter\u{200b}2".as_bytes(), "has an invisible character"),
+        (b"\"hunter2\"\r\n", "has a pair of quotes"),
+        (b"requirepass hunter2\n", "begins with the name of a setting"),
+        (b"hunter\xb2", "has a byte that is not UTF-8"),
+    ] {
+        let error = error_of("ping @0 --password-file saved", content);
+        assert!(error.contains(&format!("The password file saved {oddity}")), "{error}");
+    }
+    for line in [
+        "cli @0 --password-file saved PING",
+        "check @0 --password-file saved",
+        "check @0 --sentinel-password-file saved",
+        "check @0 --sentinel-user other --password-file saved",
+        "cluster status @0 --password-file saved",
+        "migrate @0 @1 --password-file saved",
+        "migrate --copy @0 @1 --password-file saved",
+    ] {
+        assert!(error_of(line, b"hunter2 \n").contains("saved ends with a space"), "{line}");
+    }
+    assert!(!error_of("ping @0 --password-file saved", b"hunter 3\r\n\r\n").contains("password file"));
+}
+
+#[test]
+fn an_odd_password_logs_in_but_is_not_set_from_a_file() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "cluster-enabled yes\nrequirepass \" old\\xff \"");
+    fs::write(lab.dir.join("old"), b" old\xff \n").expect("a file");
+    fs::write(lab.dir.join("new"), "new \n").expect("a file");
+    lab.ok("cluster create @0 --password-file old --yes --wait 60");
+    let refusal = "new: the file ends with a space";
+    lab.fails("cluster rotate-password @0 --password-file old --new-password-file new --yes", refusal);
+    lab.fails("cluster local start --port @3 --password-file new", refusal);
+}
+
+#[test]
 fn a_rotation_takes_no_mark_for_a_password_and_leaves_no_old_one() {
     let mut lab = Lab::new();
     start(&mut lab, 0..1, RUSSET, "cluster-enabled yes\nrequirepass old");

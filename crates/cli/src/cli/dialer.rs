@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use tokio::net::{TcpStream, UnixStream};
 
 use super::endpoint::Endpoint;
 use super::output::PathContext;
+use super::password_file::PasswordFile;
 use super::tls::TlsClient;
-use super::{config_file, local, secrets, text_file};
+use super::{config_file, local, secrets};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
@@ -84,14 +85,16 @@ impl ConnectionOptions {
         Ok(config)
     }
 
-    /// The password from an option or from `RUSSET_PASSWORD`.
-    pub(super) fn password(&self) -> Result<Option<Vec<u8>>> {
-        let password = match &self.password_file {
-            Some(path) => read_password_file(path)?,
+    /// The password from an option or from `RUSSET_PASSWORD`, and the file that it comes from, if any. That file may be a
+    /// pipe, so both are read at once.
+    pub(super) fn password(&self) -> Result<(Option<Vec<u8>>, Option<PasswordFile>)> {
+        let file = self.password_file.as_deref().map(PasswordFile::read).transpose()?;
+        let password = match &file {
+            Some(file) => file.password.clone(),
             None if self.askpass => self.typed_password.get_or_init(|| secrets::ask("Password")).clone()?,
             None => self.password.clone().unwrap_or_default().into_bytes(),
         };
-        Ok(Some(password).filter(|password| !password.is_empty()))
+        Ok((Some(password).filter(|password| !password.is_empty()), file))
     }
 
     pub(super) fn uses_tls(&self, config: &Config) -> bool {
@@ -129,7 +132,8 @@ impl ConnectionOptions {
             bail!("the URLs have different credentials, but all nodes must accept the same");
         }
         let named_user = url.0.or(self.user.clone().map(String::into_bytes));
-        let password = url.1.or(self.password()?);
+        let (password, file) = self.password()?;
+        let password = url.1.or(password);
         let default_user = || b"default".to_vec();
         let user = named_user.clone().unwrap_or_else(default_user);
         let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
@@ -156,7 +160,9 @@ impl ConnectionOptions {
             tls = Some(TlsClient::new(config, self.sni.as_deref(), seed_host)?);
         }
         let fallbacks = fallback.into_iter().filter(|fallback| Some(fallback) != credentials.as_ref()).collect();
-        Ok(Dialer { credentials, fallbacks, tls, unix_socket: None, timeout: Duration::from_secs(self.timeout.into()) })
+        let password_hints = file.iter().filter_map(PasswordFile::hint).collect();
+        let timeout = Duration::from_secs(self.timeout.into());
+        Ok(Dialer { credentials, fallbacks, password_hints, tls, unix_socket: None, timeout })
     }
 }
 
@@ -168,15 +174,6 @@ fn password_from_environment() -> Option<OsString> {
     }
     let valkey = std::env::var_os("VALKEYCLI_AUTH");
     valkey.filter(|password| !password.is_empty()).or(redis)
-}
-
-pub(super) fn read_password_file(path: &Path) -> Result<Vec<u8>> {
-    let mut password = text_file::read(path)?;
-    while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
-    if password.is_empty() {
-        bail!("{}: the password file is empty", path.display());
-    }
-    Ok(password)
 }
 
 /// Adds the option that would remedy a failed connection.
@@ -206,6 +203,8 @@ pub(super) struct Dialer {
     pub(super) credentials: Credentials,
     /// Further users and passwords to try if a node denies the login.
     pub(super) fallbacks: Vec<(Vec<u8>, Vec<u8>)>,
+    /// What is odd in the password files, for the error after a rejected password.
+    pub(super) password_hints: Vec<String>,
     tls: Option<TlsClient>,
     /// If set, every connection uses this Unix socket, whatever its address.
     pub(super) unix_socket: Option<PathBuf>,
@@ -236,6 +235,14 @@ impl Dialer {
     pub(super) async fn is_refused(&self, address: &Address) -> bool {
         let opened = tokio::time::timeout(self.timeout, self.open(address)).await;
         matches!(opened, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
+    fn with_password_hints(&self, denial: Error) -> Error {
+        // Protected mode denies a login whatever its password.
+        if denial.code() == "DENIED" {
+            return denial;
+        }
+        self.password_hints.iter().fold(denial, |denial, hint| denial.with_hint(hint))
     }
 
     async fn open(&self, address: &Address) -> std::io::Result<Box<dyn Stream>> {
@@ -286,7 +293,10 @@ impl Connector for Dialer {
                     }
                 }
             }
-            denial.map_or(Ok(connection), Err)
+            match denial {
+                Some(denial) => Err(self.with_password_hints(denial)),
+                None => Ok(connection),
+            }
         })
     }
 }

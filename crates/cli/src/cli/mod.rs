@@ -15,6 +15,7 @@ mod key_scan;
 mod local;
 mod migrate;
 mod output;
+mod password_file;
 mod ping;
 mod pod;
 mod relay;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::dialer::{Credentials, read_password_file};
+use super::dialer::Dialer;
+use super::password_file::PasswordFile;
 use crate::admin::Result;
 
 #[derive(Args, Clone)]
@@ -19,16 +20,21 @@ pub(super) struct SentinelLogin {
 }
 
 impl SentinelLogin {
-    /// None if neither a user nor a password is given.
-    pub(super) fn credentials(&self) -> Result<Credentials> {
-        let password = match &self.sentinel_password_file {
-            Some(path) => read_password_file(path)?,
+    /// A copy of `general` with the sentinels' login. None if neither a user nor a password is given.
+    pub(super) fn dialer(&self, general: &Dialer) -> Result<Option<Dialer>> {
+        let file = self.sentinel_password_file.as_deref().map(PasswordFile::read).transpose()?;
+        let hint = file.as_ref().and_then(PasswordFile::hint);
+        let password = match file {
+            Some(file) => file.password,
             None => std::env::var_os("RUSSET_SENTINEL_PASSWORD").unwrap_or_default().into_vec(),
         };
         if password.is_empty() && self.sentinel_user.is_none() {
             return Ok(None);
         }
         let user = self.sentinel_user.as_deref().unwrap_or("default");
-        Ok(Some((user.into(), password)))
+        let mut dialer = general.with_credentials(Some((user.into(), password)));
+        // The hint of the general login stays, because a denial may come from a server that was taken for a sentinel.
+        dialer.password_hints.extend(hint);
+        Ok(Some(dialer))
     }
 }

@@ -45,9 +45,10 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let endpoint = &arguments.endpoint;
     endpoint.require_no_db()?;
     let session = Session::new(options, &options.connection.server_config()?, &[endpoint])?;
-    let credentials = arguments.sentinel_login.credentials()?;
-    let has_sentinel_credentials = credentials.is_some();
-    let sentinel_client = Client::new(Box::new(session.dialer.with_credentials(credentials)));
+    let sentinel_dialer = arguments.sentinel_login.dialer(&session.dialer)?;
+    let has_sentinel_credentials = sentinel_dialer.is_some();
+    let sentinel_dialer = sentinel_dialer.unwrap_or_else(|| session.dialer.with_credentials(None));
+    let sentinel_client = Client::new(Box::new(sentinel_dialer));
     let sentinel_configs = match &arguments.sentinel_config {
         Some(path) => sentinel_config::load(path)?,
         None => BTreeMap::new(),

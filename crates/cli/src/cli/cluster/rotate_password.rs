@@ -12,7 +12,8 @@ use crate::admin::client::Client;
 use crate::admin::settings::Settings;
 use crate::admin::{Result, bail};
 use crate::base::sha::sha256_hex;
-use crate::cli::dialer::{ConnectionOptions, read_password_file};
+use crate::cli::dialer::ConnectionOptions;
+use crate::cli::password_file::PasswordFile;
 use crate::cli::output::Outcome;
 use crate::cli::session::Session;
 use crate::cli::{config_file, secrets};
@@ -100,11 +101,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
 fn new_password(arguments: &Arguments) -> Result<Vec<u8>> {
     if let Some(path) = &arguments.new_password_file {
-        let password = read_password_file(path)?;
-        if password.contains(&b'\n') || password.contains(&b'\r') {
-            bail!("{}: the file has several lines; it must contain only the new password", path.display());
-        }
-        return Ok(password);
+        let file = PasswordFile::read(path)?;
+        file.require_as_shown()?;
+        return Ok(file.password);
     }
     let password = secrets::ask("New password")?;
     if password.is_empty() {

@@ -123,7 +123,14 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
 
 /// Applies the credentials and TLS files. A password also protects replication and the cluster bus.
 fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -> Result<()> {
-    match (&options.user, options.password()?) {
+    let (password, file) = options.password()?;
+    if let Some(file) = file
+        && file.password != config.requirepass.0
+        && file.password != config.masterauth.0
+    {
+        file.require_as_shown()?;
+    }
+    match (&options.user, password) {
         (Some(user), Some(password)) if user != "default" => {
             config.masteruser = Text::from(user.as_str());
             config.masterauth = Text(password);

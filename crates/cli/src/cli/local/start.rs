@@ -61,7 +61,8 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
     };
     deployment.save(layout)?;
     write_private(&deployment.config_path(), &settings::shared(&loaded))?;
-    let has_password = options.connection.password()?.is_some_and(|password| password == config.requirepass.0);
+    let (password, _) = options.connection.password()?;
+    let has_password = password.is_some_and(|password| password == config.requirepass.0);
     let is_given = &|name: &str| settings::is_given(directives, name) || (has_password && name == "requirepass");
     let launcher = Launcher { session, is_given, deployment, loaded: &loaded, stopped, http_ports, proxy_ports };
     if let Err(error) = launcher.start().await {

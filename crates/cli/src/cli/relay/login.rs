@@ -68,9 +68,6 @@ impl Sources {
     fn load(&self) -> Result<Dialer> {
         let endpoints: Vec<&Endpoint> = self.sentinels.iter().collect();
         let dialer = self.connection.dialer(&self.connection.server_config()?, &endpoints)?;
-        Ok(match self.sentinel_login.credentials()? {
-            None => dialer,
-            credentials => dialer.with_credentials(credentials),
-        })
+        Ok(self.sentinel_login.dialer(&dialer)?.unwrap_or(dialer))
     }
 }
