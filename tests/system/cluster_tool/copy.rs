@@ -511,14 +511,14 @@ fn managed_service(port: String) -> u16 {
     own
 }
 
-struct Running {
+pub(super) struct Running {
     process: Child,
     log: std::path::PathBuf,
 }
 
 impl Running {
     /// Returns after the first scan.
-    fn start(lab: &Lab, line: &str) -> Running {
+    pub(super) fn start(lab: &Lab, line: &str) -> Running {
         let (mut command, log) = (lab.tool(&format!("migrate --copy {line} --yes")), lab.dir.join("copy.log"));
         command.stdout(Stdio::null()).stderr(fs::File::create(&log).expect("a log"));
         let copy = Running { process: command.spawn().expect("the tool starts"), log };
@@ -543,6 +543,12 @@ impl Running {
         signal("USR1", self.process.id());
         assert!(self.wait_for_exit().success(), "{}", self.log());
         self.log()
+    }
+
+    /// Starts the verification, and expects it to fail.
+    pub(super) fn fails(mut self, cause: &str) {
+        signal("USR1", self.process.id());
+        assert!(!self.wait_for_exit().success() && self.log().contains(cause), "{}", self.log());
     }
 }
 

@@ -11,6 +11,7 @@ mod client;
 mod compression;
 mod copy;
 pub mod harness;
+mod hidden_keys;
 mod hotkeys;
 mod inspect;
 mod kms_relay;

@@ -9,6 +9,7 @@ pub mod client;
 pub mod connection;
 mod error;
 pub mod group;
+pub mod hidden_keys;
 pub mod migration;
 pub mod peer_access;
 pub mod placement;

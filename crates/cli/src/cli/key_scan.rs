@@ -7,6 +7,9 @@ use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::resp::client::write_request;
 
+/// What a report says if the server hides keys from its user.
+pub(super) const HIDDEN_KEYS_NOTICE: &str = "This covers only the keys that this user may access.";
+
 /// Prepares a connection for scanning, where the server supports it: enables reads on a cluster replica, and keeps the
 /// scan from affecting the eviction order.
 pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Result<()> {

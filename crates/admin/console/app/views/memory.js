@@ -63,8 +63,9 @@ export function memory(signal) {
       const isFinished = scan.isDone || usage.count >= Number(limit.value);
       if (!isFinished && Date.now() - renderedAt < RENDER_INTERVAL_MS) continue;
       renderedAt = Date.now();
-      const scope = scan.isDone && scan.errors.length === 0 ? "All" : "A sample of";
-      fill(progress, `${scope} ${counted(usage.count, "key")}, ${size(usage.bytes)}`);
+      const keys = counted(usage.count, "key");
+      const scope = scan.isDone && scan.errors.length === 0 ? `All ${keys} that you may read` : `A sample of ${keys}`;
+      fill(progress, `${scope}, ${size(usage.bytes)}`);
       if (usage.count > 0) refresh(results, incomplete(scan.errors), usage.render());
       else fill(results, scan.errors.length > 0 ? failure(scan.errors[0]) : empty("No keys found"));
       if (isFinished) {

@@ -9,9 +9,11 @@ use futures_util::future::select;
 use super::Arguments;
 use super::format::Printer;
 use super::link::Link;
+use crate::admin::hidden_keys::has_hidden_keys;
 use crate::admin::{Error, Result, bail};
 use crate::base::disk::reason;
 use crate::base::sha::hex;
+use crate::cli::key_scan::HIDDEN_KEYS_NOTICE;
 use crate::cli::output::{Outcome, note};
 use crate::cli::reply::{self, Reply, Token};
 use crate::cli::text_file;
@@ -144,6 +146,9 @@ fn node_command(words: &[Vec<u8>]) -> Option<&'static str> {
 
 pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {
     let connection = link.connection().await?;
+    if has_hidden_keys(connection).await? {
+        note(HIDDEN_KEYS_NOTICE);
+    }
     let count = arguments.count.to_string();
     let mut cursor = bytes::Bytes::from("0");
     loop {

@@ -10,7 +10,8 @@ use super::Arguments;
 use crate::admin::Result;
 use crate::admin::client::Fields;
 use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::cli::key_scan::{self, Cursor, length_command, pipeline};
+use crate::admin::hidden_keys::has_hidden_keys;
+use crate::cli::key_scan::{self, Cursor, HIDDEN_KEYS_NOTICE, length_command, pipeline};
 use crate::cli::output::{Outcome, bar, note, table};
 
 #[derive(Default, Serialize)]
@@ -29,6 +30,9 @@ pub(super) async fn run(connection: &mut Connection, arguments: &Arguments) -> R
         note("This report covers one shard. A proxy port covers the whole cluster.");
     }
     key_scan::prepare(connection, is_cluster).await?;
+    if has_hidden_keys(connection).await? {
+        note(HIDDEN_KEYS_NOTICE);
+    }
     let bar = bar("Scanning", info.key_count(), "{pos} of {len} keys");
     let length_of = |kind: &Frame| if arguments.bigkeys { length_command(kind.bytes()) } else { None };
     let mut cursor = Cursor::default();

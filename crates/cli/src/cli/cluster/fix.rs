@@ -2,6 +2,8 @@
 //! then find each key on exactly one node throughout. Clearing a mark first would let a write recreate a key that has
 //! already moved.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::replica_cycle::{self, Cycle};
@@ -9,10 +11,12 @@ use super::slot_migration::{count_keys, settled};
 use super::{Seed, lost_shard};
 use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;
+use crate::admin::hidden_keys::{self, hides_keys};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::abbreviate;
 use crate::admin::{ErrorKind, Result, bail};
 use crate::base::slot::{SLOTS, Slot};
+use crate::cli::migrate::databases;
 use crate::cli::output::{Outcome, bar, counted};
 use crate::cli::session::{Session, concurrently};
 use crate::cluster::slots::SlotSet;
@@ -62,6 +66,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(Outcome::message("No slot is open or uncovered.".to_owned()).with("fixed_slots", 0));
     }
     let Plan { cycles, assignments, repairs } = plan(session, &survey, &affected, seed).await?;
+    require_visible_keys(session, &repairs).await?;
     let mut steps = lost_shard::describe(&lost);
     steps.extend(cycles.iter().flat_map(Cycle::describe));
     for (node, slots) in &assignments {
@@ -139,6 +144,21 @@ async fn plan<'a>(session: &Session<'_>, survey: &'a Survey, affected: &SlotSet,
         }
     }
     Ok(Plan { cycles, assignments, repairs })
+}
+
+/// Fails if a node whose keys must move would hide some of them from CLUSTER GETKEYSINSLOT.
+async fn require_visible_keys(session: &Session<'_>, repairs: &[Repair<'_>]) -> Result<()> {
+    let migrations = repairs.iter().filter(|repair| repair.target.is_some());
+    let sources: BTreeMap<&Address, &Node> = migrations.map(|repair| (&repair.owner.address, repair.owner)).collect();
+    let checks = sources.into_iter().map(async |(address, node)| {
+        for db in databases(&node.info) {
+            if hides_keys(&session.client, address, db, &[]).await? {
+                bail!("{address} hides keys from this user; {}", hidden_keys::REMEDY);
+            }
+        }
+        Ok(())
+    });
+    concurrently(checks).await.map(drop)
 }
 
 /// Finds the keys of the affected slots. Fails if an uncovered slot has keys only on a replica that is not promoted.
@@ -341,6 +361,11 @@ impl<'a> Repair<'a> {
                 command.push(b"KEYS");
                 command.extend(keys.elements().iter().map(FrameExt::bytes));
                 connection.call_bytes(&command).await?;
+            }
+            // The count is never filtered. Closing the slot would make the remaining keys unreachable.
+            if connection.call(&["CLUSTER", "COUNTKEYSINSLOT", slot]).await?.count() > 0 {
+                let remedy = hidden_keys::REMEDY;
+                bail!("slot {slot} stays open, because {} hides keys of it from this user; {remedy}", owner.address);
             }
         }
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await?;

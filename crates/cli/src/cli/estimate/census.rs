@@ -2,6 +2,7 @@
 //! server is asked for the size of every key. Values are sampled from each size class, to convert the server's sizes
 //! into Russet's.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use indicatif::ProgressBar;
@@ -10,11 +11,12 @@ use super::{Arguments, Estimate, PIPELINE_BYTES_MAX, Totals, excerpt, memory_usa
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::hidden_keys::has_hidden_keys;
 use crate::admin::survey::Survey;
 use crate::admin::{Result, bail};
 use crate::base::hash::HashSeed;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::key_scan::{self, Cursor, pipeline};
+use crate::cli::key_scan::{self, Cursor, HIDDEN_KEYS_NOTICE, pipeline};
 use crate::cli::output::bar;
 use crate::cli::session::concurrently;
 use crate::config::Config;
@@ -76,6 +78,7 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
     let bytes = sum(|info| info.number("used_memory").max(info.number("used_memory_uncompressed")));
     let rate = (arguments.samples as f64 / keys).min(SAMPLE_BYTES_MAX as f64 / bytes);
     let bar = bar("Scanning", keys as u64, "{pos} of {len} keys");
+    let is_partial = Cell::new(false);
     let scans = nodes.iter().map(async |(address, info)| {
         let mut connection = client.connect(address).await?;
         let mut classes = Vec::new();
@@ -86,11 +89,17 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
         databases.sort_by_key(|(_, keys)| std::cmp::Reverse(*keys));
         for (db, keys) in databases {
             connection.call(&["SELECT", db]).await?;
+            if has_hidden_keys(&mut connection).await? {
+                is_partial.set(true);
+            }
             classes.extend(scan_database(estimate, &mut connection, keys, rate, &bar).await?.into_values());
         }
         Ok(classes)
     });
     let classes_by_node = concurrently(scans).await?;
+    if is_partial.get() {
+        estimate.notes.push(HIDDEN_KEYS_NOTICE.to_owned());
+    }
     for ((address, _), classes) in nodes.into_iter().zip(classes_by_node) {
         let mut shard = Totals::default();
         for class in classes {

@@ -8,6 +8,7 @@ use super::keys::{Database, Scan, databases, shared};
 use super::layout::{Shard, version};
 use super::{Findings, Migration, capacity};
 use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::hidden_keys::{self, hides_keys};
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result};
 use crate::cli::output::{bar, counted};
@@ -47,6 +48,7 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
     let session = migration.session;
     let master = &shard.master;
     check_configuration(migration, shard, findings).await?;
+    check_key_access(session, master, findings).await?;
     let Some(successor) = shard.successor() else { return Ok(()) };
     check_permissions(session, master, findings).await?;
     if [master, successor].iter().all(|node| node.product().0 != "Russet") {
@@ -224,6 +226,18 @@ async fn check_bus_certificates(
     }
     if let Some(address) = unknown {
         findings.warnings.push(format!("{need} if the client certificate of {address} {form}"));
+    }
+    Ok(())
+}
+
+/// The check of the types and the comparison must see every key.
+async fn check_key_access(session: &Session<'_>, master: &Node, findings: &mut Findings) -> Result<()> {
+    let address = &master.address;
+    for db in databases(&master.info) {
+        if hides_keys(&session.client, address, db, &[]).await? {
+            findings.obstacles.push(format!("{address} hides keys from this user; {}", hidden_keys::REMEDY));
+            break;
+        }
     }
     Ok(())
 }

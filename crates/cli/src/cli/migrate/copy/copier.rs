@@ -11,6 +11,7 @@ use indicatif::ProgressBar;
 use super::changes::{Changes, FLUSHED};
 use super::feed::{Feed, Readers};
 use super::headroom::{Headroom, REMEDIES};
+use super::key_access;
 use super::lane::{Lane, Task};
 use super::progress::Name;
 use super::rounds::Rounds;
@@ -142,6 +143,10 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         copier.follow().await?;
         note("Verifying...");
         if copier.verify().await? {
+            // The user's rules may have changed since the plan, or may differ on a promoted replica.
+            if let Some(obstacle) = key_access::source_obstacle(job, masters).await? {
+                bail!("{obstacle}");
+            }
             if copier.unverified.is_some() && job.scope.covers(&copier.sources) {
                 copier.last_scan.keys = key_count(&copier.sources);
             } else {

@@ -8,6 +8,7 @@ mod copier;
 mod feed;
 mod functions;
 mod headroom;
+mod key_access;
 mod lane;
 mod pieces;
 mod plan;

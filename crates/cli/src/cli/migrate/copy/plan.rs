@@ -10,7 +10,7 @@ use super::headroom::{REMEDIES, free_bytes};
 use super::progress::Name;
 use super::scope::used_databases;
 use super::side::{Masters, key_count};
-use super::{Job, functions};
+use super::{Job, functions, key_access};
 use crate::admin::Result;
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
@@ -34,11 +34,13 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
         &files::inspect(&job.target.session, masters.target.iter().collect()).await?,
     )?;
     check_servers(job, masters, &mut findings).await?;
+    findings.obstacles.extend(key_access::source_obstacle(job, masters).await?);
     for node in &masters.source {
         capacity::check_source(node, &mut findings);
     }
     if findings.obstacles.is_empty() {
         check_filters(job, masters, &mut findings).await?;
+        findings.warnings.extend(key_access::target_warning(job, masters).await?);
         let owned = check_target_keys(job, masters, &mut findings).await?;
         check_source_keys(job, masters, &owned, &mut findings).await?;
     }
