@@ -2,6 +2,7 @@
 
 mod announced;
 mod group;
+mod ignored_password;
 mod links;
 mod remedies;
 mod sentinel;

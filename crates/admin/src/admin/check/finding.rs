@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// The stable names of the findings of `russet cluster check`.
-pub const CODES: [&str; 34] = [
+pub const CODES: [&str; 35] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -37,6 +37,7 @@ pub const CODES: [&str; 34] = [
     "pinned-databases",
     "acl-differs",
     "open-bus",
+    "ignored-password",
     "not-checked",
 ];
 

@@ -53,6 +53,7 @@ impl Checker<'_> {
             self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
         }
         self.state_files(&address.to_string(), info);
+        self.ignored_password(address, info);
     }
 
     /// Checks the files in which a server or a sentinel stores its votes and its role. `name` begins the message.

@@ -9,6 +9,7 @@ mod failover;
 mod finding;
 mod health;
 mod hostnames;
+mod ignored_password;
 mod lockouts;
 mod old_files;
 mod own_user;

@@ -21,7 +21,7 @@ pub(in crate::cli) fn domains(losses: &[String]) -> Vec<Domain> {
 }
 
 /// Runs a check. With `--wait`, repeats it while there is a problem that waiting may resolve. An unauthenticated bus
-/// does not count, because only the operator can fix it.
+/// and an ignored password do not count, because only the operator can fix them.
 pub(in crate::cli) async fn run(
     options: &Options,
     ignored: &[String],
@@ -39,8 +39,8 @@ pub(in crate::cli) async fn run(
         let findings = &mut report.findings;
         findings.sort_by_key(|finding| finding.severity);
         findings.retain(|finding| !ignored.iter().any(|code| code == finding.code));
-        let may_improve =
-            findings.iter().any(|finding| finding.severity != Severity::Notice && finding.code != "open-bus");
+        let mut problems = findings.iter().filter(|finding| finding.severity != Severity::Notice);
+        let may_improve = problems.any(|finding| !matches!(finding.code, "open-bus" | "ignored-password"));
         if !may_improve || deadline.pause("unhealthy").await.is_err() {
             return Ok(outcome(&report));
         }

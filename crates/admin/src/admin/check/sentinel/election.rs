@@ -37,6 +37,7 @@ impl Checker<'_> {
         let all = &sentinels.reachable;
         for sentinel in all {
             self.state_files(&format!("sentinel {}", sentinel.address), &sentinel.info);
+            self.ignored_password(&sentinel.address, &sentinel.info);
         }
         if let Some(tilted) = named(all.iter().filter(|sentinel| sentinel.is_tilted())) {
             let remedy = "It ends 30 seconds after the last stall or clock jump. If it recurs, check the CPU, disk, \
