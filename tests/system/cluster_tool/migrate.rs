@@ -87,6 +87,43 @@ fn a_cluster_moves_from_valkey_and_back() {
 }
 
 #[test]
+fn a_mixed_cluster_needs_the_waiver_until_the_old_nodes_are_retired() {
+    let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
+    let mut lab = Lab::new();
+    let exposed = "cluster-enabled yes\nbind 0.0.0.0\n";
+    let secret = "cluster-bus-secret 0123456789abcdef\ncluster-bus-require-auth yes";
+    start(&mut lab, 0..1, &valkey, exposed);
+    start(&mut lab, 1..3, RUSSET, &format!("{exposed}{secret}"));
+    lab.ok("cluster create @0 --yes --wait 60");
+    lab.ok("cluster set-config @0 timeout 300 --yes");
+    let waiver = "`cluster-bus-port-protected-mode no` and `cluster-bus-require-auth no`";
+    lab.fails("migrate @0 @1 @2 --yes", waiver);
+    for node in 1..3 {
+        admin(&lab, node, "CONFIG SET cluster-bus-port-protected-mode no cluster-bus-require-auth no");
+    }
+    assert!(lab.ok("migrate @0 @1 @2 --dry-run").contains("is not authenticated; keep it behind a firewall"));
+    lab.ok("migrate @0 @1 @2 --yes");
+    let remedy = || {
+        let output = lab.tool("check @1 --json").output().expect("the tool runs");
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a report");
+        let findings = report["findings"].as_array().expect("findings");
+        let finding = findings.iter().find(|finding| finding["code"] == "open-bus")?;
+        Some(finding["remedy"].as_str()?.to_owned())
+    };
+    assert!(remedy().is_some_and(|remedy| remedy.contains("Redis and Valkey cannot use cluster-bus-secret")));
+
+    lab.ok("cluster remove-node @1 @0 --shutdown --yes --wait 60");
+    let steps = remedy().expect("the finding").replace("SECRET", "a-new-random-bus-secret");
+    for command in steps.split('`').filter_map(|text| text.strip_prefix("russet ")) {
+        lab.ok(&format!("{command} --yes"));
+        let is_authenticated = |node| admin(&lab, node, "INFO").contains("cluster_bus_unauthenticated_links:0");
+        wait_until(|| (1..3).all(is_authenticated));
+    }
+    assert_eq!(remedy(), None);
+    assert!(admin(&lab, 2, "CONFIG GET cluster-bus-port-protected-mode").contains("yes"));
+}
+
+#[test]
 fn a_group_moves_under_a_redis_sentinel() {
     let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
     let mut lab = Lab::new();

@@ -50,6 +50,21 @@ pub fn obstacle(from: &Settings<'_>, to: &Settings<'_>, purpose: Purpose) -> Opt
     Some(format!("{} could not {action} {}: {}", from.node.address, to.node.address, cause(from, to, purpose)?))
 }
 
+/// What a cluster with nodes of Redis or Valkey needs, because those cannot use `cluster-bus-secret`.
+pub const MIXED_BUS_REMEDY: &str = "Redis and Valkey cannot use cluster-bus-secret. Use tls-cluster on all nodes. \
+    Otherwise let a firewall admit only the nodes to the bus ports, and give Russet's nodes \
+    `cluster-bus-port-protected-mode no` and `cluster-bus-require-auth no`.";
+
+pub(super) fn is_bus_authenticated(config: &Fields) -> bool {
+    config.text("tls-cluster") == "yes" || config.text("cluster-bus-require-auth") == "yes"
+}
+
+/// Whether another machine could join the cluster through this node without credentials.
+pub fn is_bus_exposed(config: &Fields) -> bool {
+    let is_loopback = |bind: &str| bind.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    !is_bus_authenticated(config) && !config.text("bind").split(' ').all(is_loopback)
+}
+
 /// Whether the cluster bus secrets of these two nodes allow them to connect.
 pub fn shares_bus_secret(one: &Fields, other: &Fields) -> bool {
     const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];

@@ -1,10 +1,10 @@
 //! Checks the directives and users that the servers must share, and the authentication of the cluster bus.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use super::Severity::{Notice, Warning};
 use super::{Checker, list};
+use crate::admin::peer_access::{is_bus_authenticated, is_bus_exposed};
 use crate::admin::settings::{SHARED_DIRECTIVES, SHARED_SECRETS, Settings};
 use crate::admin::survey::Node;
 use crate::admin::users::in_canonical_order;
@@ -71,20 +71,28 @@ impl Checker<'_> {
     pub(super) fn bus(&mut self, all: &[&Settings<'_>]) {
         let mut open = Vec::new();
         let mut severity = Notice;
-        for Settings { node, config, .. } in all {
-            if config.text("tls-cluster") != "yes" && config.text("cluster-bus-require-auth") != "yes" {
-                open.push(*node);
-                let is_loopback =
-                    |bind: &str| bind.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-                if !config.text("bind").split(' ').all(is_loopback) {
-                    severity = Warning;
-                }
+        for settings in all.iter().filter(|settings| !is_bus_authenticated(&settings.config)) {
+            open.push(settings.node);
+            if is_bus_exposed(&settings.config) {
+                severity = Warning;
             }
         }
-        if !open.is_empty() {
-            let remedy = "Set cluster-bus-secret on all nodes and then cluster-bus-require-auth, or use tls-cluster.";
-            self.add(severity, "open-bus", format!("the cluster bus is not authenticated on {}", list(&open)), remedy);
+        if open.is_empty() {
+            return;
         }
+        let remedy = if all.iter().any(|settings| settings.node.product().0 != "Russet") {
+            "Redis and Valkey cannot use cluster-bus-secret. Use tls-cluster on all nodes, or let a firewall admit only \
+             the nodes to the bus ports."
+                .to_owned()
+        } else {
+            format!(
+                "Choose a random secret. {} Wait until INFO reports cluster_bus_unauthenticated_links:0 on every node. \
+                 {} Alternatively, use tls-cluster.",
+                self.set_config_remedy("cluster-bus-secret", "SECRET"),
+                self.set_config_remedy("cluster-bus-require-auth", "yes cluster-bus-port-protected-mode yes"),
+            )
+        };
+        self.add(severity, "open-bus", format!("the cluster bus is not authenticated on {}", list(&open)), &remedy);
     }
 }
 

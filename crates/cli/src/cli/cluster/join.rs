@@ -7,7 +7,7 @@ use super::placement;
 use crate::admin::address::Address;
 use crate::admin::check::{differences, pinning_conflict};
 use crate::admin::client::Fields;
-use crate::admin::peer_access::{self, Purpose, shares_bus_secret};
+use crate::admin::peer_access::{self, MIXED_BUS_REMEDY, Purpose, shares_bus_secret};
 use crate::admin::placement::Layout;
 use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
@@ -114,11 +114,10 @@ pub(in crate::cli) async fn check_settings(
         let Ok(config) = reply else { continue };
         if let Some((first, reference)) = configs.first() {
             if !shares_bus_secret(&config, reference) {
-                bail!(
-                    "{} and {} need the same cluster-bus-secret; to admit Redis or Valkey, set cluster-bus-require-auth no",
-                    first.address,
-                    node.address
-                );
+                if first.product().0 != "Russet" || node.product().0 != "Russet" {
+                    bail!("{} and {} cannot share a cluster bus. {MIXED_BUS_REMEDY}", first.address, node.address);
+                }
+                bail!("{} and {} need the same cluster-bus-secret", first.address, node.address);
             }
             if (config.text("tls-cluster") == "yes") != (reference.text("tls-cluster") == "yes") {
                 bail!("{} and {} need the same setting of tls-cluster", first.address, node.address);

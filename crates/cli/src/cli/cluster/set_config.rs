@@ -102,7 +102,8 @@ fn parse(words: &[String]) -> Result<Vec<[&str; 2]>> {
 /// Runs CONFIG SET on a copy of a node's directives. Returns the new values as CONFIG GET would show them, except
 /// percentages, which only the node can resolve.
 fn validate(current: &Fields, changes: &[[&str; 2]]) -> std::result::Result<Fields, String> {
-    let mut config = Config::default();
+    // A server that lacks this directive does not apply its rule.
+    let mut config = Config { cluster_bus_port_protected_mode: false, ..Config::default() };
     for (name, value) in &current.0 {
         let Some(directive) = Directive::find(name.as_bytes()) else { continue };
         let words = Vec::from_iter(value.split(|letter| directive.is_list && letter == ' ').map(str::as_bytes));

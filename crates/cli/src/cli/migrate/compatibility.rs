@@ -9,6 +9,7 @@ use super::layout::{Shard, version};
 use super::{Findings, Migration, capacity};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::hidden_keys::{self, hides_keys};
+use crate::admin::peer_access::is_bus_exposed;
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result};
 use crate::cli::output::{bar, counted};
@@ -183,6 +184,13 @@ async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings:
         }
         if node.sync_state().is_some() {
             needs("sync-replication no until the old servers are removed");
+        }
+        if !master.is_standalone() && node.product().0 == "Russet" && is_bus_exposed(&config) {
+            findings.warnings.push(format!(
+                "the cluster bus of {} is not authenticated; keep it behind a firewall. Once only Russet's nodes \
+                 remain, `russet check` prints the steps to authenticate it",
+                node.address
+            ));
         }
         if !master.is_standalone() && config.text("tls-cluster") == "yes" && config.text(LEGACY_CERTS) == "no" {
             check_bus_certificates(session, shard, node, findings).await?;
