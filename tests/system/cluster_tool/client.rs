@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -131,6 +132,7 @@ fn the_prompt_has_completion_help_and_a_history_without_passwords() {
     expect(terminal.env("RUSSET_HISTORY", lab.dir.join("history")).env("TERM", "xterm"), 0, "");
     let history = fs::read_to_string(lab.dir.join("history")).expect("a history");
     assert!(history.contains("hincrbyfloat h") && !history.contains("hunter2"), "{history}");
+    assert_eq!(lab.dir.join("history").metadata().expect("a history").mode() & 0o007, 0);
 }
 
 #[test]

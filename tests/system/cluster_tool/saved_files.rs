@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use super::harness::{Lab, RUSSET, expect};
 use super::migrate::start;
@@ -114,6 +115,30 @@ fn a_rotation_takes_no_mark_for_a_password_and_leaves_no_old_one() {
     }
     lab.ok("ping @0 -a new");
     assert_eq!(fs::read_to_string(&path).expect("a file"), "timeout 0\nrequirepass new\n");
+}
+
+#[test]
+fn others_cannot_read_the_data_and_secrets_that_the_tools_write() {
+    let lab = Lab::new();
+    let run = |line: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"umask 022 && exec "$@""#, "sh", RUSSET]).args(lab.words(line)).current_dir(&lab.dir);
+        expect(shell.env("RUSSET_PASSWORD", "old").stdin(input(&lab, "new\n")), 0, "");
+    };
+    let mode = |name: &str| lab.dir.join(&lab.words(name)[0]).metadata().expect(name).permissions().mode() & 0o777;
+    fs::write(lab.dir.join("tool.conf"), "requirepass old\n").expect("a file");
+    fs::set_permissions(lab.dir.join("tool.conf"), fs::Permissions::from_mode(0o644)).expect("a mode");
+    run("cluster local start --port @0 --masters 1 --replicas 0");
+    run("cli @0 SAVE");
+    run("convert .cluster/@0/dump.rdb converted.rdb");
+    run("convert .cluster/@0/dump.rdb converted.aof --to aof");
+    run("cluster backup @0 backup");
+    run("cluster rotate-password @0 --config tool.conf --yes");
+    run("cluster rotate-password @0 --config tool.conf --yes --revoke-old");
+    for name in [".cluster", ".cluster/@0", ".cluster/@0.conf", "converted.rdb", "converted.aof", "backup"] {
+        assert_eq!(mode(name) & 0o007, 0, "{name}");
+    }
+    assert_eq!(mode("tool.conf"), 0o640);
 }
 
 #[test]

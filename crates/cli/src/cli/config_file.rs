@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use russet_reactor::internal::is_dir_entered;
@@ -70,7 +70,7 @@ pub(super) fn last_port(path: &Path, directives: &[&str]) -> Option<u16> {
 }
 
 /// Sets a secret directive in a configuration file. The directive is moved to the end of the file, where it overrides
-/// included files. The file's owner and mode are kept.
+/// included files. The file's owner and mode are kept, except that others lose their access.
 pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()> {
     let is_other = |line: &&[u8]| {
         let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
@@ -91,7 +91,7 @@ pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()
         let temporary = target.with_added_extension(format!("{}.tmp", std::process::id()));
         let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         fchown(&file, Some(metadata.uid()), Some(metadata.gid()))
-            .and_then(|()| file.set_permissions(metadata.permissions()))
+            .and_then(|()| file.set_permissions(fs::Permissions::from_mode(metadata.mode() & 0o7770)))
             .and_then(|()| {
                 file.write_all(&[kept.trim_ascii_end(), b"\n", name.as_bytes(), b" ", &value, b"\n"].concat())
             })

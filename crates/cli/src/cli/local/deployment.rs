@@ -7,10 +7,10 @@
 //! ```
 
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Write;
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -187,6 +187,11 @@ impl Deployment {
         let _ = fs::remove_dir(&self.dir);
         Ok(())
     }
+}
+
+/// Creates a directory and its missing parents, which only their owner can enter.
+pub(super) fn create_private_dir(dir: &Path) -> Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)
 }
 
 /// Atomically replaces a file with one that only its owner can read.

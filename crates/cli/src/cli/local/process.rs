@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::deployment::write_private;
+use super::deployment::{create_private_dir, write_private};
 use crate::admin::Result;
 use crate::cli::output::PathContext;
 use crate::cli::session::Deadline;
@@ -33,7 +33,7 @@ pub(super) fn is_node_dir(dir: &Path) -> bool {
 }
 
 pub(super) fn spawn(dir: &Path, config: &[u8], baseline: &[u8], role: Role) -> Result<Child> {
-    fs::create_dir_all(dir).at(dir)?;
+    create_private_dir(dir)?;
     let output = lock_output(dir)?;
     write_private(&dir.join(CONFIG), config)?;
     write_private(&dir.join(BASELINE), baseline)?;

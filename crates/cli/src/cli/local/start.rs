@@ -7,13 +7,13 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::deployment::{Deployment, Layout, write_private};
+use super::deployment::{Deployment, Layout, create_private_dir, write_private};
 use super::{http, process, proxy, settings};
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
 use crate::base::disk::reason;
 use crate::cli::cluster::create;
-use crate::cli::output::{Outcome, PathContext, counted, note};
+use crate::cli::output::{Outcome, counted, note};
 use crate::cli::ping::{own_address, require_ready};
 use crate::cli::session::{Deadline, Options, Session};
 use crate::cluster::BUS_PORT_DISTANCE;
@@ -34,7 +34,7 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
     {
         return Ok(dry_run);
     }
-    fs::create_dir_all(dir).at(dir)?;
+    create_private_dir(dir)?;
     let _lock = deployment.lock()?;
     let (running, stopped): (Vec<u16>, Vec<u16>) =
         layout.ports().partition(|port| process::find(&deployment.node_dir(*port)).is_some());
