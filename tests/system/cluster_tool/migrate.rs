@@ -87,6 +87,21 @@ fn a_cluster_moves_from_valkey_and_back() {
 }
 
 #[test]
+fn going_back_does_not_restore_a_deleted_user() {
+    let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, &valkey, SECURED);
+    start(&mut lab, 1..2, RUSSET, "");
+    lab.ok("migrate @0 @1 -a hunter2 --yes");
+    admin(&lab, 1, "ACL DELUSER shop");
+    let back = "migrate @1 @0 -a hunter2";
+    lab.fails(&format!("{back} --yes"), "remove it there with ACL DELUSER, or keep it with --skip shop");
+    assert!(lab.ok(&format!("{back} --dry-run --skip shop")).contains("keeps the user shop"));
+    admin(&lab, 0, "ACL DELUSER shop");
+    lab.ok(&format!("{back} --yes"));
+}
+
+#[test]
 fn a_mixed_cluster_needs_the_waiver_until_the_old_nodes_are_retired() {
     let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
     let mut lab = Lab::new();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::{Shard, version};
+use super::layout::{Shard, is_master, version};
 use super::{Findings, Migration, capacity, list, login};
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, FrameExt};
@@ -265,8 +265,20 @@ impl Changes<'_> {
                 self.users.push((name.clone(), rules.clone()));
             }
         }
-        for name in own.users.keys().filter(|name| !source.users.contains_key(*name)) {
-            findings.warnings.push(format!("{address} keeps the user {}, which the source lacks; a deleted user would return, so remove it with ACL DELUSER", name.escape_ascii()));
+        // A replica that runs Redis or Valkey is an old server, all of whose users were once copied.
+        let is_going_back = !is_master(self.node) && self.node.product().0 != "Russet";
+        for (name, rules) in own.users.iter().filter(|(name, _)| !source.users.contains_key(*name)) {
+            let can_log_in = rules.iter().any(|rule| rule == b"on");
+            let is_skipped = migration.arguments.skips(&String::from_utf8_lossy(name));
+            let name = name.escape_ascii();
+            if is_going_back && can_log_in && !is_skipped {
+                findings.obstacles.push(format!(
+                    "{address} has the user {name}, which the source lacks, so a deleted user would return; remove it \
+                     there with ACL DELUSER, or keep it with --skip {name}"
+                ));
+            } else {
+                findings.warnings.push(format!("{address} keeps the user {name}, which the source lacks"));
+            }
         }
         if source.is_open() && !own.is_open() {
             findings.obstacles.push(format!(
