@@ -38,7 +38,8 @@ fn each_remedy_for_an_ignored_password_leaves_one_password() {
             let mut lab = start(&format!("requirepass NEW\n{directives}"));
             let report = await_finding(&lab, "@0 -a old", "warning ignored-password", ":@0");
             let quoted = remedy(&report, "ignored-password").split('`').skip(1).step_by(2);
-            let commands: Vec<String> = quoted.map(|command| command.replace("russet ", "").replace('\'', "")).collect();
+            let commands: Vec<String> =
+                quoted.map(|command| command.replace("russet ", "").replace('\'', "")).collect();
             let run = |command: &str, password: &str| {
                 let output = lab.tool(command).env("RUSSET_PASSWORD", password).output().expect("the tool runs");
                 assert_eq!(output.stdout, b"OK\n", "{command}: {output:?}");

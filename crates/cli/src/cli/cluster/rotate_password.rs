@@ -13,8 +13,8 @@ use crate::admin::settings::Settings;
 use crate::admin::{Result, bail};
 use crate::base::sha::sha256_hex;
 use crate::cli::dialer::ConnectionOptions;
-use crate::cli::password_file::PasswordFile;
 use crate::cli::output::Outcome;
+use crate::cli::password_file::PasswordFile;
 use crate::cli::session::Session;
 use crate::cli::{config_file, secrets};
 

@@ -62,9 +62,10 @@ fn lone_intermediate<'a>(settings: &'a TlsSettings<'_>, chain: &[CertificateDer<
         let issuers = std::iter::successors(valid_issuer(settings, &certificate), |last| valid_issuer(settings, last));
         let Some(top) = issuers.take(INTERMEDIATES_MAX).last() else { continue };
         // A cross-signed CA may be trusted twice, and a root that has expired still restricts its intermediates.
-        let has_root = settings.trusted.with_subject(&top.subject).any(|twin| {
-            twin.certificate.is_self_issued() || !settings.trusted.issuers_of(twin, algorithms).is_empty()
-        });
+        let has_root = settings
+            .trusted
+            .with_subject(&top.subject)
+            .any(|twin| twin.certificate.is_self_issued() || !settings.trusted.issuers_of(twin, algorithms).is_empty());
         if has_root {
             return None;
         }
