@@ -145,6 +145,23 @@ fn a_restart_keeps_rewritten_settings_unless_they_are_given_again() {
 }
 
 #[test]
+fn a_cluster_beyond_loopback_authenticates_its_bus() {
+    let lab = Lab::new();
+    let requires_auth = || lab.call::<Vec<String>>(1, "CONFIG GET cluster-bus-require-auth")[1] == "yes";
+    // The file of a Redis node, with which Russet would not start.
+    fs::write(lab.dir.join("redis.conf"), "cluster-enabled yes\n").expect("a file");
+    lab.ok("cluster local start --port @0 --replicas 0 --config redis.conf");
+    lab.ok("cluster status @0 --config redis.conf");
+    assert!(!requires_auth());
+    lab.fails("cluster local start --bind 0.0.0.0", "stop the running nodes");
+    for options in ["--bind 0.0.0.0", ""] {
+        lab.ok("cluster local stop");
+        lab.ok(&format!("cluster local start {options}"));
+        assert!(requires_auth());
+    }
+}
+
+#[test]
 fn a_removed_node_restarts_outside_the_cluster() {
     let lab = Lab::new();
     lab.ok("cluster local start --port @0 --masters 1 --replicas 2");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
 
 use super::deployment::Deployment;
@@ -91,6 +92,9 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     let uses_tls = options.uses_tls(config) || config.tls_port != 0;
     config.tls_cluster = uses_tls;
     config.tls_replication = uses_tls;
+    if is_bus_exposed(config) && !is_given("cluster-bus-require-auth") {
+        authenticate_bus(config, &previous)?;
+    }
     (config.port, config.tls_port) = if uses_tls { (0, layout.server_port) } else { (layout.server_port, 0) };
     let proxy_port = match proxy::DIRECTIVES.map(is_given) {
         [true, false] => config.proxy_port,
@@ -145,13 +149,31 @@ fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -
     // their password through CONFIG SET would not know a new secret.
     let needs_secret = config.masterauth != previous.masterauth || !previous.cluster_bus_secret.is_empty();
     if config.cluster_enabled && needs_secret && !config.masterauth.is_empty() && config.cluster_bus_secret.is_empty() {
-        let mut random = [0; 32];
-        getrandom::fill(&mut random).map_err(|_| "cannot generate a cluster bus secret".to_owned())?;
-        let kept = Some(previous.cluster_bus_secret.clone()).filter(|secret| !secret.is_empty());
-        config.cluster_bus_secret = kept.unwrap_or_else(|| Text(hex(&random).into_bytes()));
-        config.cluster_bus_require_auth = true;
+        authenticate_bus(config, previous)?;
     }
     options.apply_tls(config)
+}
+
+/// Whether the nodes would refuse to start, because other machines could join their cluster.
+fn is_bus_exposed(config: &Config) -> bool {
+    let is_loopback =
+        |bind: &Text| bind.display().trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_protected = config.cluster_enabled && config.cluster_bus_port_protected_mode;
+    is_protected && !config.is_bus_authenticated() && !config.bind.0.iter().all(is_loopback)
+}
+
+/// Requires a secret on the cluster bus: the configured one, that of the last start, or a random one.
+fn authenticate_bus(config: &mut Config, previous: &Config) -> Result<()> {
+    if config.cluster_bus_secret.is_empty() {
+        config.cluster_bus_secret = previous.cluster_bus_secret.clone();
+    }
+    if config.cluster_bus_secret.is_empty() {
+        let mut random = [0; 32];
+        getrandom::fill(&mut random).map_err(|_| "cannot generate a cluster bus secret".to_owned())?;
+        config.cluster_bus_secret = Text(hex(&random).into_bytes());
+    }
+    config.cluster_bus_require_auth = true;
+    Ok(())
 }
 
 /// The lines that all servers share, and the first server's port for `russet ping --config`.

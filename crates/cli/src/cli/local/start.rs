@@ -50,6 +50,9 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
         if access(config) != access(&previous.config) {
             bail!("stop the running nodes before you change the password or TLS");
         }
+        if config.cluster_bus_require_auth && previous.config.cluster_bus_secret.is_empty() {
+            bail!("stop the running nodes first, because they lack the secret of the cluster bus");
+        }
         note("Nodes that are running keep their configuration until they are restarted.");
     }
     let http_ports = http::choose_ports(deployment, config, &stopped)?;
