@@ -148,7 +148,7 @@ fn concatenate(lab: &Lab, name: &str, parts: &[&str]) {
 #[test]
 fn check_config_refuses_a_lone_intermediate_only_if_it_would_admit_strangers() {
     let lab = lab_with_certificates();
-    let cross_sign = "x509 -in middle.crt -CA other.crt -CAkey other.key -out cross.crt";
+    let cross_sign = "req -x509 -key middle.key -subj /CN=middle -CA other.crt -CAkey other.key -out cross.crt";
     expect(Command::new("openssl").args(cross_sign.split(' ')).current_dir(&lab.dir), 0, "");
     let no_clients = "tls-auth-clients no";
     for (own, trusted, directives, is_refused) in [
@@ -204,7 +204,8 @@ fn a_running_server_keeps_its_cas_instead_of_loading_a_lone_intermediate() {
     lab.fails("cli @0 -e CONFIG SET tls-ca-cert-file ../mixed.crt", LONE_INTERMEDIATE);
     assert_only_the_own_client_is_admitted();
 
-    fs::rename(lab.dir.join("mixed.crt"), lab.dir.join("trusted.crt")).unwrap();
+    concatenate(&lab, "renewed", &["other", "middle"]);
+    fs::rename(lab.dir.join("renewed.crt"), lab.dir.join("trusted.crt")).unwrap();
     let log = || fs::read_to_string(lab.dir.join("0/log")).unwrap();
     wait_until("the reload is refused", || log().contains("keeping the previous configuration"));
     assert_only_the_own_client_is_admitted();
