@@ -221,6 +221,21 @@ fn no_tool_sends_its_password_to_a_server_with_another_name() {
 }
 
 #[test]
+fn the_option_tls_covers_both_sides_of_a_copy() {
+    let mut lab = Lab::new();
+    let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    let mut bundle = String::new();
+    for node in 0..2 {
+        start_with_certificate(&mut lab, node, &params);
+        bundle += &fs::read_to_string(lab.dir.join(format!("{node}.crt"))).expect("a certificate");
+    }
+    fs::write(lab.dir.join("bundle"), bundle).expect("a file");
+    let copy = "migrate --copy --dry-run --wait 0 --cacert bundle rediss://localhost:@6";
+    lab.ok(&format!("{copy} @7 --tls"));
+    lab.ok(&format!("{copy} @1"));
+}
+
+#[test]
 fn a_private_certificate_may_have_the_hostname_as_its_common_name() {
     let mut lab = Lab::new();
     let mut params = rcgen::CertificateParams::default();

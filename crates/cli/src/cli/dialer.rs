@@ -53,7 +53,7 @@ pub(super) struct ConnectionOptions {
     pub(super) config: Option<PathBuf>,
     /// Use TLS; implied by the other TLS options
     #[arg(long, global = true)]
-    tls: bool,
+    pub(super) tls: bool,
     /// CA certificate that signed the nodes' certificates [default: the system's CAs]
     #[arg(long, global = true, value_name = "FILE")]
     cacert: Option<PathBuf>,

@@ -76,7 +76,7 @@ impl Masters {
 
 impl<'a> Side<'a> {
     /// Creates one side of the copy. A URL's credentials are sent only to its own side. If only the other side has a
-    /// TLS URL, the TLS options apply only to that side.
+    /// TLS URL, the TLS options apply only to that side, unless `--tls` is given.
     pub(super) fn new(
         options: &'a Options,
         own: &'a Endpoint,
@@ -87,7 +87,7 @@ impl<'a> Side<'a> {
             bail!("remove /{db} from the URL, and select or map databases with --db");
         }
         let mut dialer = options.connection.dialer(&options.connection.server_config()?, &[own])?;
-        if other.tls && !own.tls {
+        if other.tls && !own.tls && !options.connection.tls {
             dialer = dialer.without_tls();
         }
         let session = Session { options, client: Client::new(Box::new(dialer.clone())), dialer };
