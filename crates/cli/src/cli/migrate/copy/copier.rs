@@ -143,10 +143,6 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         copier.follow().await?;
         note("Verifying...");
         if copier.verify().await? {
-            // The user's rules may have changed since the plan, or may differ on a promoted replica.
-            if let Some(obstacle) = key_access::source_obstacle(job, masters).await? {
-                bail!("{obstacle}");
-            }
             if copier.unverified.is_some() && job.scope.covers(&copier.sources) {
                 copier.last_scan.keys = key_count(&copier.sources);
             } else {
@@ -306,6 +302,10 @@ impl Copier<'_> {
                 None => start(&from).await?,
             };
             self.scan_database(Task::Reconcile, (from, to), rounds, &mut pass, &bar).await?;
+        }
+        // The user's rules may have changed since the plan, or may differ on a promoted replica.
+        if let Some(obstacle) = key_access::source_obstacle(job, masters).await? {
+            bail!("{obstacle}");
         }
         job.progress.borrow_mut().sync()?;
         self.last_scan = Scanned { duration: started.elapsed() - pass.time_for_changes, ..pass.scanned };
