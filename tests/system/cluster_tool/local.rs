@@ -162,6 +162,18 @@ fn a_cluster_beyond_loopback_authenticates_its_bus() {
 }
 
 #[test]
+fn local_sentinels_get_no_waiver_that_the_operator_has_not_given() {
+    let lab = Lab::new();
+    // The sentinels hold the password of this user, but need none themselves.
+    fs::write(lab.dir.join("base.conf"), "user admin on >secret ~* &* +@all\n").expect("a file");
+    let start = "sentinel local start --user admin -a secret";
+    lab.ok(&format!("{start} --port @0 --server-port @3 --replicas 1 --config base.conf"));
+    lab.ok("sentinel local stop");
+    lab.fails(&format!("{start} --bind 0.0.0.0"), "Set the same requirepass on all sentinels");
+    lab.ok(&format!("{start} --protected-mode no"));
+}
+
+#[test]
 fn a_removed_node_restarts_outside_the_cluster() {
     let lab = Lab::new();
     lab.ok("cluster local start --port @0 --masters 1 --replicas 2");

@@ -136,6 +136,9 @@ fn a_mixed_cluster_needs_the_waiver_until_the_old_nodes_are_retired() {
     }
     assert_eq!(remedy(), None);
     assert!(admin(&lab, 2, "CONFIG GET cluster-bus-port-protected-mode").contains("yes"));
+    let reopen = "cluster set-config @1 --dry-run cluster-bus-require-auth no";
+    lab.fails(reopen, "cluster-bus-port-protected-mode no");
+    lab.ok(&format!("{reopen} cluster-bus-port-protected-mode no"));
 }
 
 #[test]

@@ -61,8 +61,9 @@ pub(super) fn is_bus_authenticated(config: &Fields) -> bool {
 
 /// Whether another machine could join the cluster through this node without credentials.
 pub fn is_bus_exposed(config: &Fields) -> bool {
-    let is_loopback = |bind: &str| bind.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    !is_bus_authenticated(config) && !config.text("bind").split(' ').all(is_loopback)
+    let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let mut hosts = config.text("bind").split(' ').map(|bind| bind.trim_start_matches('-'));
+    !is_bus_authenticated(config) && !hosts.all(is_loopback)
 }
 
 /// Whether the cluster bus secrets of these two nodes allow them to connect.

@@ -112,6 +112,7 @@ fn validate(current: &Fields, changes: &[[&str; 2]]) -> std::result::Result<Fiel
     }
     let pairs = Vec::from_iter(changes.iter().map(|[name, value]| (name.as_bytes(), value.as_bytes())));
     set::set(&mut config, &pairs, Permit { protected: true, loading: false }, &mut |_, _| Ok(()))?;
+    config.check_bus_exposure()?;
     let shown = changes.iter().filter(|[_, value]| !value.ends_with('%')).filter_map(|[name, _]| {
         Some((name.to_string(), String::from_utf8(Directive::find(name.as_bytes())?.show(&config)).ok()?))
     });

@@ -25,6 +25,11 @@ pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(
     let generated = config_file::load(None, generated, role)?;
     let [baseline, mut merged, new] = [&load(dir, BASELINE, role)?, &edited, &generated].map(|loaded| {
         let mut lines = lines_by_name(loaded, &|name| !is_chosen_port(name));
+        // A sentinel's default is `no`. Written as a line, it would waive the need for a password.
+        if role == Role::Sentinel && !loaded.waives_protected_mode {
+            let line = if loaded.config.protected_mode { "protected-mode yes\n" } else { "" };
+            lines.insert("protected-mode".to_owned(), line.into());
+        }
         lines.insert("port".to_owned(), port_lines(loaded.config.port, loaded.config.tls_port));
         lines
     });

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
 
 use super::deployment::Deployment;
@@ -92,7 +91,7 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     let uses_tls = options.uses_tls(config) || config.tls_port != 0;
     config.tls_cluster = uses_tls;
     config.tls_replication = uses_tls;
-    if is_bus_exposed(config) && !is_given("cluster-bus-require-auth") {
+    if config.check_bus_exposure().is_err() && !is_given("cluster-bus-require-auth") {
         authenticate_bus(config, &previous)?;
     }
     (config.port, config.tls_port) = if uses_tls { (0, layout.server_port) } else { (layout.server_port, 0) };
@@ -154,14 +153,6 @@ fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -
     options.apply_tls(config)
 }
 
-/// Whether the nodes would refuse to start, because other machines could join their cluster.
-fn is_bus_exposed(config: &Config) -> bool {
-    let is_loopback =
-        |bind: &Text| bind.display().trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let is_protected = config.cluster_enabled && config.cluster_bus_port_protected_mode;
-    is_protected && !config.is_bus_authenticated() && !config.bind.0.iter().all(is_loopback)
-}
-
 /// Requires a secret on the cluster bus: the configured one, that of the last start, or a random one.
 fn authenticate_bus(config: &mut Config, previous: &Config) -> Result<()> {
     if config.cluster_bus_secret.is_empty() {
@@ -200,7 +191,7 @@ pub(super) fn for_node(
     let is_for_sentinels = |name: &str| {
         name.starts_with("tls-")
             || name.starts_with("http-")
-            || ["bind", "logfile", "requirepass", "user", "role", "aclfile"].contains(&name)
+            || ["bind", "protected-mode", "logfile", "requirepass", "user", "role", "aclfile"].contains(&name)
     };
     let mut baseline =
         render(loaded, &|name| !is_chosen_port(name) && (role == Role::Server || is_for_sentinels(name)));
