@@ -50,6 +50,9 @@ fn each_remedy_for_an_ignored_password_leaves_one_password() {
             if kept == "NEW" && directives.contains("aclfile") {
                 run("cli @0 ACL SAVE", kept);
             }
+            if kept == "old" && directives.contains("sentinel") {
+                run(&commands[2].replace("PASSWORD", kept), kept);
+            }
             run(&commands[0], kept);
             assert!(!has_finding(&lab, kept), "{directives}");
 

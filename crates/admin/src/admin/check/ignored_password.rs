@@ -20,11 +20,18 @@ impl Checker<'_> {
         let message = format!(
             "{role}{address} ignores its requirepass, because a `user default` line or its ACL file sets another password"
         );
-        let remedy = format!(
+        let mut remedy = format!(
             "To keep the password that is in force, run `russet cli {address} {rewrite}`, which drops the requirepass \
              line. To apply the other password, first run `russet cli {address} {apply}`, and with an ACL file also \
              ACL SAVE."
         );
+        if is_sentinel {
+            remedy += &format!(
+                " A sentinel without sentinel-pass keeps the line, because it logs in to the others with that password. \
+                 To drop it, first give it their password: `russet cli {address} SENTINEL CONFIG SET sentinel-pass \
+                 PASSWORD`."
+            );
+        }
         self.add(Warning, "ignored-password", message, &remedy);
     }
 }
