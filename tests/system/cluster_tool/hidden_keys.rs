@@ -70,16 +70,16 @@ fn a_copy_needs_all_keys_that_it_selects() {
 fn a_copy_says_that_it_sees_only_a_part_of_the_target() {
     let lab = two_servers(RUSSET);
     lab.call::<()>(0, "DEL session:1");
-    let plan_for = |user: &str| output_of(&lab, &format!("migrate --copy @0 redis://{user}:pw@127.0.0.1:@1 --dry-run"));
+    let plan_for = |user: &str| output_of(&lab, &format!("migrate --copy @0 redis://{user}:pw@localhost:@1 --dry-run"));
     assert!(plan_for("shop").contains("were not inspected"));
     assert!(!plan_for("reader").contains("were not inspected"));
-    lab.ok("migrate --copy @0 redis://shop:pw@127.0.0.1:@1 --yes --idle 0");
+    lab.ok("migrate --copy @0 redis://shop:pw@localhost:@1 --yes --idle 0");
 }
 
 #[test]
 fn a_copy_is_not_verified_if_its_user_has_lost_keys_meanwhile() {
     let lab = two_servers(RUSSET);
-    let copy = super::copy::Running::start(&lab, "redis://reader:pw@127.0.0.1:@0 @1 --changes none");
+    let copy = super::copy::Running::start(&lab, "redis://reader:pw@localhost:@0 @1 --changes none");
     lab.call::<()>(0, "ACL SETUSER reader resetkeys %R~shop:* %R~session:*");
     lab.call::<()>(0, "SET other:1 c");
     copy.fails("hides keys");
@@ -97,9 +97,9 @@ fn fix_closes_no_slot_whose_keys_it_cannot_list() {
     lab.fails(&fix, "a user who may access all keys");
     assert_eq!(lab.call::<u64>(0, "DBSIZE"), 2);
 
-    // Without SCAN, the tool notices the hidden key only after it has moved the other.
+    // Without SCAN, the tool cannot ask in advance.
     lab.ok("cluster call @0 --yes -- ACL SETUSER shop -scan");
-    lab.fails(&fix, "stays open");
+    lab.fails(&fix, "NOPERM");
     expect(&mut lab.tool("cli @0 GET {b}session"), 0, "2");
 
     lab.ok("cluster call @0 ACL SETUSER shop allkeys");

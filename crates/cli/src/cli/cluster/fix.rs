@@ -146,7 +146,7 @@ async fn plan<'a>(session: &Session<'_>, survey: &'a Survey, affected: &SlotSet,
     Ok(Plan { cycles, assignments, repairs })
 }
 
-/// Fails if a node whose keys must move would hide some of them from CLUSTER GETKEYSINSLOT.
+/// Fails if a node whose keys must move would refuse to list them. The refusal would come after other changes.
 async fn require_visible_keys(session: &Session<'_>, repairs: &[Repair<'_>]) -> Result<()> {
     let migrations = repairs.iter().filter(|repair| repair.target.is_some());
     let sources: BTreeMap<&Address, &Node> = migrations.map(|repair| (&repair.owner.address, repair.owner)).collect();
@@ -361,11 +361,6 @@ impl<'a> Repair<'a> {
                 command.push(b"KEYS");
                 command.extend(keys.elements().iter().map(FrameExt::bytes));
                 connection.call_bytes(&command).await?;
-            }
-            // The count is never filtered. Closing the slot would make the remaining keys unreachable.
-            if connection.call(&["CLUSTER", "COUNTKEYSINSLOT", slot]).await?.count() > 0 {
-                let remedy = hidden_keys::REMEDY;
-                bail!("slot {slot} stays open, because {} hides keys of it from this user; {remedy}", owner.address);
             }
         }
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await?;
