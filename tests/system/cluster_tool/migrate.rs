@@ -355,7 +355,7 @@ fn a_target_keeps_its_percentage_and_must_hold_the_data() {
     let saved = fs::read_to_string(&path).expect("a file");
     assert!(saved.contains("maxmemory 60%"), "{saved}");
 
-    fs::write(&path, saved + "\nrequirepass later").expect("a file");
+    fs::write(&path, saved + "\nrequirepass later\nuser default on >earlier").expect("a file");
     assert!(lab.ok("check-config 1/server.conf").contains("warning: requirepass is ignored"));
     lab.restart(1..2);
     wait_until(|| fs::read_to_string(lab.dir.join("1/log")).is_ok_and(|log| log.contains("requirepass is ignored")));
