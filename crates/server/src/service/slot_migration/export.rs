@@ -161,7 +161,12 @@ pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, 
     let name = &about.name;
     let slots = &about.slots;
     let state = state.name();
-    let why = if message.is_empty() { String::new() } else { format!(": {}", log::user_data(message.trim_end())) };
+    let why = match message.trim_end().split_once(": ") {
+        // What follows the cause may be the error of a command or of the other node, which can quote a key.
+        Some((cause, detail)) => format!(": {cause}: {}", log::user_data(detail)),
+        None if message.is_empty() => String::new(),
+        None => format!(": {}", message.trim_end()),
+    };
     log::notice(&format!("{direction} {name} of slots {slots}, with node {peer}: {state}{why}"));
     cx.slot_moves.note_ended(about, ended_count_max(cx.config));
 }

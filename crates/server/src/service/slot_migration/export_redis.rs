@@ -152,7 +152,7 @@ pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId)
 /// export is aborted.
 pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
     if let Some(number) = number_of(&server.slot_moves, client) {
-        export::abort(server, number, &String::from_utf8_lossy(text));
+        export::abort(server, number, &format!("The target has failed: {}", String::from_utf8_lossy(text)));
     }
 }
 
