@@ -63,6 +63,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not apply a command from its master or AOF"
           description: The log names the command. Force a full sync.
+      - alert: RussetSafetyCopyFailing
+        expr: russet_safety_copy_failed == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has data that its master has lost, and cannot save them"
+          description: Free disk space in its dir. Until then, it serves no reads and does not resync.
       - alert: RussetFailover
         expr: max by (job) (increase(russet_failovers_total[10m])) > 0
         labels: { severity: info }

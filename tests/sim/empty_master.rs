@@ -46,13 +46,15 @@ fn the_refusal_is_shown_and_ends_with_a_copy_that_can_be_restored() {
 }
 
 #[test]
-fn a_replica_without_a_usable_disk_follows_too() {
+fn a_replica_without_persistence_and_a_usable_disk_follows_a_minute_later() {
     let mut world = servers();
-    ask(&mut world, 1, &["CONFIG", "SET", "repl-diskless-load", "swapdb"]);
+    ask(&mut world, 1, &["CONFIG", "SET", "repl-diskless-load", "swapdb", "save", ""]);
     world.fill_disk(1, true);
     world.kill(0);
     world.start(0);
-    world.run_for(35_000);
+    world.run_for(85_000);
+    assert!(has(&mut world, "old"));
+    world.run_for(15_000);
     assert_eq!(ask(&mut world, 1, &["DBSIZE"]).as_deref(), Some(":0"));
 }
 

@@ -237,6 +237,20 @@ fn a_replica_that_may_not_be_promoted_saves_a_copy_and_follows_its_empty_master(
 }
 
 #[test]
+fn a_replica_that_may_not_be_promoted_saves_a_copy_and_follows_its_stale_master() {
+    let mut scene = Scene::new(Files::Rdb);
+    scene.ask(B, "CONFIG SET cluster-replica-no-failover yes");
+    scene.ask(A, "SAVE");
+    scene.ask(A, "SET {b}unsaved 1");
+    scene.world.run_for(500);
+    scene.kill_for(A, 0);
+    scene.settle();
+    assert!(is_master(&scene.world, A));
+    let copy = read_all(&scene.world.disk(B), Path::new("dump.rdb.before-resync")).expect("a copy");
+    assert!(copy.windows(10).any(|bytes| bytes == b"{b}unsaved"));
+}
+
+#[test]
 fn slots_do_not_migrate_to_a_master_whose_replica_is_unlinked() {
     let mut scene = Scene::new(Files::Aof);
     isolate(&mut scene.world, B, Verdict::Reject, Some(PORT));

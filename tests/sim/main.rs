@@ -44,6 +44,7 @@ mod slot_assignment;
 mod slot_events;
 mod slots;
 mod slow_disk;
+mod stale_master;
 mod sweep;
 mod sync;
 mod world;

@@ -21,11 +21,11 @@ use crate::persistence::aof::successor::Successor;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::claims::lock_file::DeferredClaim;
 use crate::persistence::claims::{Claimant, Claims};
-use crate::persistence::last_run::{RunFiles, RunState};
+use crate::persistence::last_run::RunFiles;
 use crate::persistence::load::RdbSource;
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::persistence::rdb::writer::RdbWriter;
-use crate::persistence::reserve::{Reserve, Reserves, StateKind};
+use crate::persistence::reserve::{Reserves, StateKind};
 use crate::persistence::snapshot::Snapshot;
 use crate::persistence::state_file::StateFile;
 use crate::persistence::workers::Workers;
@@ -124,7 +124,6 @@ russet_core::workspace_methods! {
         fn retain_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
     }
     RunFilesMethods for RunFiles {
-        fn write_reserved(self: &Self, disk: &dyn Disk, reserve: &Reserve, state: RunState, replid: &str);
         fn mark_stopping(self: &Self, disk: &dyn Disk) -> std::io::Result<()>;
     }
     SnapshotMethods for Snapshot {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, RedisResult};
 
+mod quick_restarts;
 mod relay;
 mod rounds;
 mod tls;

@@ -414,7 +414,7 @@ directives! {
         "replica-read-only" | "slave-read-only" => replica_read_only: bool = true, MODIFIABLE;
         /// Apply the master's writes even if they cannot be persisted.
         "replica-ignore-disk-write-errors" => replica_ignore_disk_write_errors: bool = false, MODIFIABLE;
-        /// Delay the resync from a master that restarted empty, and save a copy of the replica's data first.
+        /// Offer this replica for a failover if its master restarts with less data, and save a copy before the resync.
         "replica-refuse-empty-master" => replica_refuse_empty_master: bool = true, MODIFIABLE;
         /// Stream a full sync to the replicas without writing an RDB file first.
         "repl-diskless-sync" => repl_diskless_sync: bool = true, MODIFIABLE;

@@ -11,7 +11,7 @@ use super::aof::reader::CommandBatch;
 use super::aof::{Aof, Trust};
 use super::backup::Backup;
 use super::claims::Claims;
-use super::last_run::{LastRun, RunFiles, RunState};
+use super::last_run::{LastRun, Record, Run, RunFiles};
 use super::load::Loading;
 use super::pace::Pace;
 use super::snapshot::Snapshot;
@@ -108,15 +108,26 @@ impl LoadingState {
     }
 }
 
+/// What the `last_run` record depends on. A change of any field makes it outdated.
+#[derive(Clone, PartialEq, Eq)]
+pub struct RecordedRun {
+    pub files: RunFiles,
+    pub run: Run,
+    pub saved_at: MonoTime,
+    /// When a replica's link came up, which may have replaced the RDB file.
+    pub synced_at: Option<MonoTime>,
+}
+
 /// The state of saving and loading.
 pub struct Persistence {
     /// Whether the initial load at startup has completed.
     pub has_started: bool,
     /// How the previous process of this cluster node terminated. It is kept until this process serves clients or syncs.
     pub last_run: LastRun,
-    /// The values from which the `last_run` record was last written: the file paths, run state, replication ID, and the
-    /// times of the last save and last sync.
-    pub recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
+    /// The record that the previous process of a server outside a cluster has left.
+    pub previous_record: Option<Record>,
+    /// The values from which the `last_run` record was last written.
+    pub recorded_run: Option<RecordedRun>,
     /// The running snapshot's share of the event loop's time.
     pub pace: Pace,
     /// The load in progress.
@@ -172,6 +183,7 @@ impl Persistence {
             pace: Pace::new(),
             has_started: false,
             last_run: LastRun::default(),
+            previous_record: None,
             recorded_run: None,
             loading: None,
             last_load: (0, 0),

@@ -16,7 +16,9 @@ use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::event::Event;
 use crate::service::pinned;
-use crate::service::replication::{ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica};
+use crate::service::replication::{
+    ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica, stale_master,
+};
 use crate::service::sync_replication::SyncContext;
 use crate::service::{commit, sync_replication};
 use crate::spec::*;
@@ -76,7 +78,9 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
     let port = parse_i64(port).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(CommandError::err("Invalid master port"))?;
     let host = String::from_utf8_lossy(host).into_owned();
-    let is_followed = |master: &Master| master.host == host && master.port == port && !master.is_refused(cx.now.mono);
+    // By naming its current master, an operator makes a replica discard the data that it holds back.
+    let holds_back = |master: &Master| master.is_refused(cx.now.mono) || master.has_failed_safety_copy();
+    let is_followed = |master: &Master| master.host == host && master.port == port && !holds_back(master);
     if cx.server.replication.master.as_deref().is_some_and(is_followed) {
         log::notice(
             "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.",
@@ -332,6 +336,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             b"redis-8.12" => replica.set_capa_redis_8_12(),
             b"timeseries" => replica.set_capa_timeseries(),
             b"keep-data" => replica.offers.keeps_data = true,
+            b"keep-newer" => replica.offers.keeps_newer = true,
             b"replace-empty" => replica.offers.replaces_empty = true,
             b"replace-stale" => replica.offers.replaces_stale = true,
             b"planned-stop" => replica.offers.follows_planned_stop = true,
@@ -430,6 +435,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
     })?;
+    stale_master::check_psync(cx.server, cx.client, &replid, offset)?;
     lost_data::check_psync(&mut ReplicationContext::of(cx.server), cx.client, &replid, offset)?;
     let Some(index) = cx.server.clients.index_of(cx.client) else { return Ok(Outcome::Done) };
     let offset = offset.filter(|&offset| pinned::may_resume(cx.server, cx.client, offset));
@@ -437,6 +443,8 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         commit::route(cx.server, Some(Event::ReplicaOnline));
         cx.reply.simple(&line);
     }
+    // From now on the replica can confirm writes, so a crash must find it in the record.
+    russet_server::internal::update_last_run(cx.server);
     Ok(Outcome::Done)
 }
 

@@ -303,6 +303,7 @@ impl Node {
         snapshot::cron(&mut self.server);
         aof::cron(&mut self.server);
         backup::cron(&mut PersistenceContext::of(&mut self.server));
+        crate::service::replication::stale_master::advance(&mut self.server);
         russet_server::internal::update_last_run(&mut self.server);
         russet_server::internal::reserves::cron(&mut self.server);
         replica::cron(&mut self.server);

@@ -44,7 +44,7 @@ const LINE_MAX: usize = 64 * 1024;
 /// Length of the mark that ends a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
 
-/// How a replica responds to a master that has restarted without its data.
+/// How a replica responds to a master that has restarted without its data, or with older data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     None,
@@ -52,6 +52,22 @@ pub enum Refusal {
     Until(MonoTime),
     /// The next full sync is accepted.
     Waived,
+}
+
+/// The state of the copy that a replica saves before a resync replaces data that may exist nowhere else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SafetyCopy {
+    NotNeeded,
+    Due,
+    /// Every attempt since `since` has failed.
+    Failing {
+        since: MonoTime,
+        retry_at: MonoTime,
+    },
+    /// The attempts have failed for so long that the operator must act. They continue meanwhile.
+    Overdue {
+        retry_at: MonoTime,
+    },
 }
 
 /// An action for the caller to execute.
@@ -80,6 +96,9 @@ pub enum Step {
     /// The master started without data `uptime_us` ago, and waits for this replica to decide whether to accept a full
     /// sync.
     EmptyMaster { uptime_us: u64, has_keys: bool },
+    /// The master has restarted with older data than this replica has. For `wait_us`, it accepts no write, so that this
+    /// replica can be promoted.
+    StaleMaster { wait_us: u64 },
 }
 
 /// The state of the link.
@@ -168,8 +187,7 @@ pub struct Master {
     /// the replica refuse to sync with a master that has restarted empty, because that master has then lost these data.
     pub is_trusted_with_data: bool,
     pub refusal: Refusal,
-    /// Whether a safety copy of the dataset must be saved before the next sync.
-    pub needs_safety_copy: bool,
+    pub safety_copy: SafetyCopy,
     /// Did the master answer the last PSYNC by yielding, that is, by asking for this replica's election because the
     /// replica has more data?
     pub has_yielded: bool,
@@ -248,7 +266,7 @@ impl Master {
             client: None,
             is_trusted_with_data: false,
             refusal: Refusal::None,
-            needs_safety_copy: false,
+            safety_copy: SafetyCopy::NotNeeded,
             has_yielded: false,
             has_pinning_conflict: false,
             is_operators_choice: false,
@@ -298,6 +316,16 @@ impl Master {
     pub fn is_refused(&self, now: MonoTime) -> bool {
         // The master has less data and awaits this replica's election, may belong to another shard, or restarted empty.
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
+    }
+
+    /// Does the resync wait because the safety copy has failed?
+    pub fn has_failed_safety_copy(&self) -> bool {
+        matches!(self.safety_copy, SafetyCopy::Failing { .. } | SafetyCopy::Overdue { .. })
+    }
+
+    /// Does this replica wait for the operator, because it cannot save its safety copy?
+    pub fn is_safety_copy_overdue(&self) -> bool {
+        matches!(self.safety_copy, SafetyCopy::Overdue { .. })
     }
 
     /// Whether to offer dual-channel sync for the next full sync. After two consecutive failures it is not offered,

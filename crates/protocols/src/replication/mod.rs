@@ -63,6 +63,14 @@ struct EarlierReplid {
     end: i64,
 }
 
+/// Where the data that a master has loaded at its start end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartPosition {
+    /// None if the files record no position. The offset is then zero.
+    pub replid: Option<String>,
+    pub offset: ReplOffset,
+}
+
 /// The master's stream is durable up to `stream` once the AOF is fsynced up to `propagated`.
 #[derive(Clone, Copy)]
 struct AppliedOffset {
@@ -105,6 +113,8 @@ pub struct Replication {
     pub is_incomplete: bool,
     /// Did this process start without a data file, and replicate no master since?
     pub began_empty: bool,
+    /// Present if this process started as a master, and has been one ever since.
+    pub start_position: Option<StartPosition>,
     /// Propagation offsets that are not yet known to be fsynced, each with its offset in the master's stream.
     applied: VecDeque<AppliedOffset>,
     applied_is_full: bool,
@@ -171,6 +181,7 @@ impl Replication {
             has_history: true,
             is_incomplete: false,
             began_empty: false,
+            start_position: None,
             applied: VecDeque::new(),
             applied_is_full: false,
             fsynced: ReplOffset::ZERO,

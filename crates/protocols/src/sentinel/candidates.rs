@@ -1,7 +1,7 @@
 //! Selects the replica to promote, and detects from the replicas' reports that a master has lost its data.
 //!
 //! A refused connection never shortens `down-after-milliseconds`, even if a replica is provably in sync: outside a cluster a
-//! restarted master accepts writes at once, and an early failover would discard them.
+//! restarted master may accept writes at once, and an early failover would discard them.
 
 use std::cmp::Reverse;
 
@@ -63,10 +63,11 @@ impl Sentinel {
     }
 
     /// The promotable replicas that refuse a full sync from `master`, because it has restarted without their data.
-    /// Empty if the master has keys and has been running for more than `RECENT_START_SECONDS`.
+    /// Empty if the master has keys, accepts writes, and has been running for more than `RECENT_START_SECONDS`.
     fn refusing_replicas<'a>(&'a self, master: &'a Master) -> impl Iterator<Item = &'a Instance> {
         let info = self.instances.get(&master.instance).map(|instance| &instance.info);
-        let is_expendable = info.is_some_and(|info| !info.has_keys || info.uptime_seconds <= RECENT_START_SECONDS);
+        let is_expendable =
+            info.is_some_and(|info| !info.has_keys || info.holds_writes || info.uptime_seconds <= RECENT_START_SECONDS);
         self.responsive_replicas(master).filter_map(move |(_, replica, instance)| {
             let info = &instance.info;
             let refuses = info.is_sync_refused

@@ -19,6 +19,9 @@ impl Sentinel {
         let is_troubled = master.sdown.is_some() || master.failover.is_some();
         let is_hello_due = master.last_hello.is_none_or(|last| now.since(last) >= self.period_us(Period::Publish));
         let master_key = master.instance;
+        // Whether a refused master is replaced depends on its own state, which must therefore be recent.
+        let mut replicas = master.replicas.values().filter_map(|replica| self.instances.get(&replica.instance));
+        let is_refused = replicas.any(|replica| replica.info.is_sync_refused);
         let ping_us = self.period_us(Period::Ping).min(down_after_us);
         let info_us = self.period_us(Period::Info);
         let quick_us = self.period_us(Period::Ping);
@@ -32,7 +35,7 @@ impl Sentinel {
             }
             let Some(instance) = self.instances.get(&key) else { continue };
             let is_cut_off = instance.role_reported == Role::Replica && !instance.info.is_master_link_up;
-            let is_quick = key != master_key && (is_troubled || is_cut_off);
+            let is_quick = if key == master_key { is_refused } else { is_troubled || is_cut_off };
             if is_due(instance.info_asked, if is_quick { quick_us.min(info_us) } else { info_us }) {
                 self.ask_info(key);
             }

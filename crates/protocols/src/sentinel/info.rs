@@ -35,8 +35,10 @@ pub(super) struct ServerInfo {
     pub(super) master_link_down_seconds: u64,
     /// Has this replica not completed a sync since it was started or demoted?
     pub(super) was_never_linked: bool,
-    /// Does this replica refuse a full sync, to keep its data, because its master restarted empty?
+    /// Does this replica refuse a full sync, to keep its data, because its master restarted with less?
     pub(super) is_sync_refused: bool,
+    /// Has this master accepted no write since its crash, because a replica may have newer data?
+    pub(super) holds_writes: bool,
     pub(super) replid: String,
     pub(super) has_keys: bool,
     /// The number of fields in `FILE_FIELDS` that are reported as 0.
@@ -71,6 +73,7 @@ impl ServerInfo {
                 "master_port" => master_port = value.parse().ok(),
                 "master_link_status" => info.is_master_link_up = value == "up",
                 "master_sync_refused" => info.is_sync_refused = value == "1",
+                "paused_reason" => info.holds_writes = value == "restart_in_progress",
                 "master_replid" => value.clone_into(&mut info.replid),
                 "uptime_in_seconds" => info.uptime_seconds = number(),
                 "master_link_down_since_seconds" if value == "-1" => info.was_never_linked = true,

@@ -343,7 +343,8 @@ impl Sentinel {
             first.push(vec![b"AUTH".to_vec(), user.into(), pass]);
             first[0].retain(|word| !word.is_empty());
         }
-        let role = if channel == Channel::Command { "cmd" } else { "pubsub" };
+        // By this name, a master knows that its sentinels would promote a replica that has newer data.
+        let role = if channel == Channel::Command { "russet-cmd" } else { "pubsub" };
         first.push(vec!["CLIENT".into(), "SETNAME".into(), format!("sentinel-{short_id}-{role}").into()]);
         if channel == Channel::Pubsub {
             first.push(vec!["SUBSCRIBE".into(), HELLO_CHANNEL.into()]);

@@ -9,8 +9,11 @@ use crate::replication::Replication;
 use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
+use crate::sentinel::HELLO_CHANNEL;
 use crate::server::client::tracking;
-use crate::server::{Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, permission};
+use crate::server::{
+    Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, PauseCause, Server, permission,
+};
 use crate::spec::{CommandInfo, Flags};
 
 use super::redirect::RedirectContext;
@@ -233,7 +236,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         && lacks_flag(server, index, info, Flags::STALE)
         && !is_recovery(&server.replication, &server.clients, index, info)
     {
-        return Verdict::Refuse(stale());
+        return Verdict::Refuse(stale(server));
     }
     if let Some(is_async) = server.persistence.loading.as_ref().map(|loading| loading.serves())
         && lacks_flag(server, index, info, Flags::LOADING)
@@ -374,14 +377,20 @@ fn loading() -> CommandError {
 
 /// The error for commands and scripts that `is_stale` forbids.
 #[cold]
-pub(super) fn stale() -> CommandError {
+pub(super) fn stale(server: &Server) -> CommandError {
+    if server.replication.master.as_ref().is_some_and(|master| master.is_safety_copy_overdue()) {
+        return CommandError::coded(
+            "MASTERDOWN This replica has data that its MASTER has lost, and cannot save a copy before it resyncs. Check \
+             the server logs.",
+        );
+    }
     CommandError::coded("MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.")
 }
 
 /// Is this a replica that has lost its master and must not serve old data?
 pub(super) fn is_stale(server: &Server) -> bool {
-    let is_down = server.replication.master.as_ref().is_some_and(|master| !master.is_up());
-    is_down && !server.config.replica_serve_stale_data
+    let Some(master) = &server.replication.master else { return false };
+    !master.is_up() && (!server.config.replica_serve_stale_data || master.is_safety_copy_overdue())
 }
 
 #[inline]
@@ -547,6 +556,10 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
         return true;
     }
     if info.name == "publish" && server.is_voters_hello(argv[1]) {
+        return false;
+    }
+    // A paused hello would hold back the sentinel's later requests, by which it replaces this master.
+    if info.name == "publish" && argv[1] == HELLO_CHANNEL && pause.is_only_by(PauseCause::Restart) {
         return false;
     }
     // A proxy asks only for the figures of INFO keyspace.

@@ -133,7 +133,7 @@ fn may_begin(
     let may_be_stale = request.flags.is_some_and(|flags| flags.has(ScriptFlags::ALLOW_STALE));
     let is_loader = |client: &Client| client.flags.has(ClientFlags::LOADER);
     if !may_be_stale && gates::is_stale(server) && !server.clients.get_at(index).is_some_and(is_loader) {
-        return Err(gates::stale());
+        return Err(gates::stale(server));
     }
     let Some(flags) = request.flags else { return Ok(()) };
     if server.cluster.is_some() && flags.has(ScriptFlags::NO_CLUSTER) {

@@ -64,6 +64,7 @@ pub struct ServerExt {
     /// When this server last finished loading a dataset.
     pub(crate) loaded_at: UnixMillis,
     pub(crate) older_replicas: OlderReplicas,
+    pub(crate) sentinel_group: super::sentinel_group::SentinelGroup,
     /// Has a writable replica more expired keys of its own than the last time slice could delete?
     pub(crate) has_own_expired_keys: bool,
     /// With the number of flushes before they were counted.

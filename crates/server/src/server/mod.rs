@@ -36,6 +36,7 @@ pub(crate) mod scan_cursor;
 pub mod scripting;
 pub mod search;
 pub(crate) mod secrets;
+pub(crate) mod sentinel_group;
 pub mod sliced;
 pub mod slot_migration;
 pub mod slot_transfer;

@@ -1,48 +1,69 @@
-//! Maintains the record of how a cluster node's process last ran (`persistence::last_run`), and reads it at startup.
+//! Maintains the record of how the process last ran (`persistence::last_run`), and reads it at startup.
+//!
+//! Every cluster node has a record. Another server gets one once it is a master that sentinels could replace after a
+//! crash (`replication::stale_master`), and then keeps it up to date in any role.
 
 use std::path::Path;
 
-use russet_data::internal::{Reserves, StateKind};
+use russet_data::internal::StateKind;
 
-use crate::base::host::Host;
 use crate::base::log;
 use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
 use crate::config::Config;
 use crate::persistence::Persistence;
-use crate::persistence::aof::Aof;
-use crate::persistence::last_run::{LastRun, RunFiles, RunState};
-use crate::persistence::state::Purpose;
+use crate::persistence::last_run::{GroupFacts, LastRun, Run, RunFiles, RunState};
+use crate::persistence::state::{Purpose, RecordedRun};
 use crate::prelude::*;
-use crate::replication::Replication;
 use crate::server::Server;
 
 use super::cluster::durability;
-use super::decoder;
-use super::replication::master;
+use super::replication::{master, stale_master};
+use super::{decoder, snapshot};
 
 /// The interval between retries of a failed write.
 const RETRY_US: u64 = 1_000_000;
 
 /// Finds out how the previous process ended. Called before loading changes any file.
-pub(super) fn read(persistence: &mut Persistence, cluster: Option<&Cluster>, host: &dyn Host, config: &Config) {
-    if cluster.is_some() {
-        persistence.last_run = files(&persistence.aof, host, config).read(&*host.disk());
+pub(super) fn read(server: &mut Server) {
+    let Some(record) = files(server).read(&*server.host.disk()) else { return };
+    if server.cluster.is_none() {
+        server.persistence.previous_record = Some(record);
+        return;
     }
-    if persistence.last_run == LastRun::FilesReplaced {
+    server.persistence.last_run = record.outcome(None);
+    if server.persistence.last_run == LastRun::FilesReplaced {
         log::notice("The data files are not the ones that this node last wrote");
     }
 }
 
-/// Repeats a failed write of the record, and rewrites an outdated one. Called by cron.
+/// Repeats a failed write of the record, and rewrites it after a save, a rewrite, a sync, or a change of the replication
+/// history or of the replicas.
 pub(crate) fn update(server: &mut Server) {
     retry_failed_write(server);
-    let Server { persistence, replication, cluster, host, config, metrics, .. } = server;
-    rewrite_if_outdated(persistence, replication, cluster.as_deref(), &mut **host, config, &metrics.ext.reserves);
+    if server.persistence.loading.is_some() {
+        return;
+    }
+    let Some(run) = current_run(server) else { return };
+    server.persistence.last_run = LastRun::Stopped;
+    let recorded = RecordedRun {
+        files: files(server),
+        run,
+        saved_at: server.persistence.last_save_at,
+        synced_at: server.replication.master.as_ref().and_then(|master| master.up_since),
+    };
+    if server.persistence.recorded_run.as_ref() == Some(&recorded) {
+        return;
+    }
+    let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) else { return };
+    server.persistence.recorded_run = Some(recorded.clone());
+    let disk = server.host.disk();
+    let reserve = server.ext().reserves.of(StateKind::LastRun, &recorded.files.record);
+    queue.push(move || recorded.files.write(&*disk, &reserve, &recorded.run));
 }
 
 fn retry_failed_write(server: &mut Server) {
-    let Some((files, ..)) = &server.persistence.recorded_run else { return };
+    let Some(RecordedRun { files, .. }) = &server.persistence.recorded_run else { return };
     // A retry during a shutdown could replace the record of that shutdown.
     let is_shutting_down = server.shutdown_asap.is_some() || server.shutdown_wait.is_some();
     let now = server.now.mono;
@@ -55,52 +76,31 @@ fn retry_failed_write(server: &mut Server) {
     }
 }
 
-/// Rewrites the record after a save, a rewrite, a sync or a change of replication history. Until this process has
-/// served or synced, the previous record stays, so that another restart reaches the same conclusion.
-pub fn cron(
-    persistence: &mut Persistence,
-    replication: &mut Replication,
-    cluster: Option<&Cluster>,
-    host: &mut dyn Host,
-    config: &Config,
-) {
-    rewrite_if_outdated(persistence, replication, cluster, host, config, &Reserves::default());
+/// What the record should say now. None if the server needs no record, or if that of the previous process must stay:
+/// until this process has served or synced, another restart must reach the same conclusion.
+fn current_run(server: &mut Server) -> Option<Run> {
+    let Some(cluster) = server.cluster.as_deref() else { return group_run(server, RunState::Running) };
+    let is_active = server.replication.master.as_ref().map_or(!cluster.is_unconfirmed(), |master| master.is_up());
+    if !is_active && server.persistence.recorded_run.is_none() {
+        return None;
+    }
+    let state = run_state(&server.persistence, &server.config, cluster);
+    Some(Run { state, replid: server.replication.replid.clone(), group: None })
 }
 
-/// Like `cron`, with the reserves of the server.
-fn rewrite_if_outdated(
-    persistence: &mut Persistence,
-    replication: &mut Replication,
-    cluster: Option<&Cluster>,
-    host: &mut dyn Host,
-    config: &Config,
-    reserves: &Reserves,
-) {
-    let Some(cluster) = cluster else { return };
-    let master = replication.master.as_ref();
-    let is_active = master.map_or(!cluster.is_unconfirmed(), |master| master.is_up());
-    if persistence.loading.is_some() || !is_active && persistence.recorded_run.is_none() {
-        return;
+/// The record of a server outside a cluster, if it needs one.
+fn group_run(server: &mut Server, state: RunState) -> Option<Run> {
+    let promotable_replicas = stale_master::promotable_replicas(server);
+    let has_record = server.persistence.previous_record.is_some() || server.persistence.recorded_run.is_some();
+    if promotable_replicas == 0 && !has_record {
+        return None;
     }
-    persistence.last_run = LastRun::Stopped;
-    let files = files(&persistence.aof, host, config);
-    let replid = replication.replid.clone();
-    let state = run_state(persistence, config, cluster);
-    let version = Some((
-        files.clone(),
-        state.clone(),
-        replid.clone(),
-        persistence.last_save_at,
-        master.and_then(|master| master.up_since),
-    ));
-    if version != persistence.recorded_run
-        && let Ok(queue) = master::disk_queue(replication, host)
-    {
-        persistence.recorded_run = version;
-        let disk = host.disk();
-        let reserve = reserves.of(StateKind::LastRun, &files.record);
-        queue.push(move || files.write_reserved(&*disk, &reserve, state, &replid));
-    }
+    let group = Some(GroupFacts { promotable_replicas, next_save: snapshot::next_save_number(server) });
+    // While the master holds its writes, even a shutdown must leave the crash on record.
+    Some(match stale_master::unsettled_replid(server) {
+        Some(replid) => Run { state: RunState::Running, replid: replid.to_owned(), group },
+        None => Run { state, replid: server.replication.replid.clone(), group },
+    })
 }
 
 fn run_state(persistence: &Persistence, config: &Config, cluster: &Cluster) -> RunState {
@@ -113,7 +113,7 @@ fn run_state(persistence: &Persistence, config: &Config, cluster: &Cluster) -> R
     let is_unsaved =
         |at| persistence.rdb_scheduled || persistence.is_running(Purpose::Rdb) || persistence.last_save_at < at;
     match &persistence.recorded_run {
-        Some((_, state, ..)) if cluster.promoted_early_at().is_some_and(is_unsaved) => state.clone(),
+        Some(recorded) if cluster.promoted_early_at().is_some_and(is_unsaved) => recorded.run.state.clone(),
         _ => RunState::Running,
     }
 }
@@ -122,7 +122,7 @@ fn run_state(persistence: &Persistence, config: &Config, cluster: &Cluster) -> R
 /// before that, its old file must not pass for a restored backup.
 pub(super) fn note_unsaved_shutdown(server: &mut Server) {
     // Until this process has a record of its own, the file describes the previous one.
-    let Some((files, ..)) = server.persistence.recorded_run.clone() else { return };
+    let Some(RecordedRun { files, .. }) = server.persistence.recorded_run.clone() else { return };
     // An AOF does not depend on the final save.
     if server.config.appendonly {
         return;
@@ -141,33 +141,43 @@ pub(super) fn note_cancelled_shutdown(persistence: &mut Persistence) {
 }
 
 fn mark_outdated(persistence: &mut Persistence) {
-    // No history has the empty ID, so `cron` writes the record again.
-    if let Some((_, _, replid, ..)) = &mut persistence.recorded_run {
-        replid.clear();
+    // No history has the empty ID, so `update` writes the record again.
+    if let Some(recorded) = &mut persistence.recorded_run {
+        recorded.run.replid.clear();
     }
 }
 
 /// Records a shutdown, after the last write to the data files.
-pub(super) fn note_shutdown(server: &Server) {
+pub(super) fn note_shutdown(server: &mut Server) {
+    let run = if server.cluster.is_some() { stopped_cluster_run(server) } else { group_run(server, RunState::Stopped) };
+    let Some(run) = run else { return };
+    let files = files(server);
+    let reserve = server.ext().reserves.of(StateKind::LastRun, &files.record);
+    files.write(&*server.host.disk(), &reserve, &run);
+}
+
+fn stopped_cluster_run(server: &Server) -> Option<Run> {
     let state = match &server.persistence.last_run {
-        _ if server.cluster.is_none() => return,
-        LastRun::FilesReplaced => return,
+        LastRun::FilesReplaced => return None,
         // Keep the recorded replica state, so that the next process continues to wait for the former master.
         LastRun::Crashed { state: state @ RunState::Replica(_), .. } if !server.is_replica() => state.clone(),
         LastRun::Crashed { .. } | LastRun::Stopped => RunState::Stopped,
     };
-    let files = files(&server.persistence.aof, &*server.host, &server.config);
-    let reserve = server.ext().reserves.of(StateKind::LastRun, &files.record);
-    files.write_reserved(&*server.host.disk(), &reserve, state, &server.replication.replid);
+    Some(Run { state, replid: server.replication.replid.clone(), group: None })
 }
 
-fn files(aof: &Aof, host: &dyn Host, config: &Config) -> RunFiles {
-    let disk = host.disk();
-    let nodes_conf = disk.absolute(Path::new(config.cluster_config_file.display().as_ref()));
-    let record = nodes_conf.with_file_name(format!(".{}.run", nodes_conf.file_name().unwrap_or_default().display()));
+fn files(server: &Server) -> RunFiles {
+    let config = &server.config;
+    let aof = &server.persistence.aof;
+    let disk = server.host.disk();
+    let rdb_file = disk.absolute(&decoder::rdb_path(config));
+    let neighbor = match server.cluster {
+        Some(_) => disk.absolute(Path::new(config.cluster_config_file.display().as_ref())),
+        None => rdb_file.clone(),
+    };
+    let record = neighbor.with_file_name(format!(".{}.run", neighbor.file_name().unwrap_or_default().display()));
     let mut aof_files =
         aof.manifest.files().filter(|_| config.appendonly).map(|file| disk.absolute(&aof.names.path(&file.name)));
     let base = aof.manifest.base.as_ref().and_then(|_| aof_files.next());
-    let snapshot = base.unwrap_or_else(|| disk.absolute(&decoder::rdb_path(config)));
-    RunFiles { record, snapshot, incremental: aof_files.collect() }
+    RunFiles { record, snapshot: base.unwrap_or(rdb_file), incremental: aof_files.collect() }
 }

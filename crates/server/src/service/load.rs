@@ -34,7 +34,7 @@ use crate::time_share;
 use super::aof;
 use super::aof::{backup, rewrite};
 use super::propagation_error::{self, Origin};
-use super::replication::{full_sync, replica};
+use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
 use crate::dispatch::{deliver, script_libraries};
 
@@ -396,7 +396,7 @@ pub fn begin_at_start(server: &mut Server) {
     if !read_manifest(&mut PersistenceContext::of(server)) {
         return server.exit(1);
     }
-    super::last_run::read(&mut server.persistence, server.cluster.as_deref(), &*server.host, &server.config);
+    super::last_run::read(server);
     replica::follow_configured(server);
     open_sync_replication(server);
     if server.is_over {
@@ -407,6 +407,7 @@ pub fn begin_at_start(server: &mut Server) {
         Ok(false) => {
             server.replication.began_empty = true;
             finish_start(server, LoadedFrom::Aof);
+            stale_master::handle_start(server, &LoadReport::default());
         }
         Err(error) => {
             log_fatal(&error);
@@ -493,6 +494,7 @@ pub fn work(server: &mut Server) {
             if from == LoadedFrom::Aof && !server.is_over && server.stats.unexpected_error_replies == 0 {
                 replica::restore_history(server, &report);
             }
+            stale_master::handle_start(server, &report);
         }
         Some(Err(error)) => {
             log_fatal(&error);

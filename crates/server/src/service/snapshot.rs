@@ -32,6 +32,7 @@ use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
 use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
 use crate::persistence::claims::{Claimant, Written};
+use crate::persistence::last_run::{SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::pace::Pace;
 use crate::persistence::rdb::encode::{Compression, Form};
 use crate::persistence::rdb::load::REDIS_8_STREAM;
@@ -112,7 +113,10 @@ pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRef
     let dirty = server.keyspace.dirty;
     let size = server.keyspace.begin_snapshot();
     let is_aof_base = false;
-    let options = rdb_options(server, size.clone(), is_aof_base);
+    let mut options = rdb_options(server, size.clone(), is_aof_base);
+    if server.cluster.is_none() && has_replication_history(server) {
+        options.aux.push((SAVE_NUMBER_FIELD, next_save_number(server).emit().into_bytes()));
+    }
     let cx = &mut PersistenceContext::of(server);
     let sink = rdb_sink(cx, options, waiting, deferred_claim);
     if let Err(why) = start(cx, sink, Purpose::Rdb, waiting, &size, dirty) {
@@ -121,6 +125,11 @@ pub(super) fn begin(server: &mut Server, waiting: Waiting) -> Result<(), SaveRef
         return Err(SaveRefusal::Failed(why));
     }
     Ok(())
+}
+
+/// The number of the running save, or else of the next one.
+pub(super) fn next_save_number(server: &Server) -> SaveNumber {
+    SaveNumber { run_id: server.identity.run_id.clone(), earlier_saves: server.persistence.saves }
 }
 
 /// Claims the RDB file for a save. Without save points, the writer of a background save may have to complete that.

@@ -314,6 +314,7 @@ pub(super) const SCALARS: &[Metric] = metrics! {
 pub(super) const OF_REPLICAS: &[Metric] = metrics! {
     Gauge "redis_master_link_up" = "master_link_status", "1 if the link to the master is up.";
     Gauge "redis_master_sync_in_progress" = "master_sync_in_progress", "1 during a full sync.";
+    Gauge "russet_safety_copy_failed" = "master_safety_copy_failed", "1 while a resync waits for a copy that cannot be saved.";
     Gauge "redis_master_last_io_seconds_ago" = "master_last_io_seconds_ago", "Time since the master sent data.";
     Gauge "redis_slave_repl_offset" = "slave_repl_offset", "Applied replication offset.";
 };

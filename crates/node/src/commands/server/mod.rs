@@ -62,6 +62,7 @@ const INFO_COMMAND: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
+    crate::service::replication::stale_master::note_info_request(cx.server, cx.client);
     let mut text = russet_server::internal::info_text(cx.server, cx.client, &cx.argv[1..]);
     if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
         text = proxy::info(cx.server, &text);

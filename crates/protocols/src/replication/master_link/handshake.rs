@@ -51,9 +51,11 @@ pub struct Greeting {
 pub struct Offers {
     /// This replica wants `-EMPTYMASTER` instead of a full sync from a master that has restarted without data.
     pub keeps_data: bool,
+    /// This replica wants `-STALEMASTER` instead of a full sync from a master that has restarted with older data.
+    pub keeps_newer: bool,
     /// This replica can be elected to replace a master that has restarted empty.
     pub replaces_empty: bool,
-    /// This replica can be elected to replace a master that has crashed and loaded older data.
+    /// This replica can be elected, or promoted by sentinels, to replace a master that has crashed and loaded older data.
     pub replaces_stale: bool,
     /// This replica has restarted too, or saw the master shut down.
     pub follows_planned_stop: bool,
@@ -358,6 +360,10 @@ impl Master {
                     has_keys: words.next() == Some("1"),
                 })
             }
+            Some("-STALEMASTER") => {
+                let wait_ms: u64 = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
+                Some(Step::StaleMaster { wait_us: wait_ms.saturating_mul(1000) })
+            }
             Some("+FULLRESYNC") => {
                 let replid = words.next().filter(|replid| replid.len() == 40);
                 let offset = words.next().and_then(parse_offset);
@@ -491,12 +497,14 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool, offers_compress
     }
     let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"russet"];
     let (redis, valkey) = greeting.second_connection;
-    let Offers { keeps_data, replaces_empty, replaces_stale, follows_planned_stop, is_recovering } = greeting.offers;
+    let Offers { keeps_data, keeps_newer, replaces_empty, replaces_stale, follows_planned_stop, is_recovering } =
+        greeting.offers;
     // Each capability is announced if its condition holds. The last two name data features that older replicas lack.
     let optional = [
         (redis, "rdb-channel-repl"),
         (valkey, "dual-channel"),
         (keeps_data, "keep-data"),
+        (keeps_newer, "keep-newer"),
         (replaces_empty, "replace-empty"),
         (replaces_stale, "replace-stale"),
         (follows_planned_stop, "planned-stop"),

@@ -7,6 +7,8 @@ use crate::server::Server;
 /// Why requests are held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseCause {
+    /// This master has restarted after a crash, and a replica may have newer data.
+    Restart,
     /// CLIENT PAUSE.
     Client,
     /// A shutdown is waiting for the replicas to catch up.
@@ -18,7 +20,8 @@ pub enum PauseCause {
 }
 
 /// All causes, and how INFO names them.
-const CAUSES: [(PauseCause, &str); 4] = [
+const CAUSES: [(PauseCause, &str); 5] = [
+    (PauseCause::Restart, "restart_in_progress"),
     (PauseCause::Client, "client_pause"),
     (PauseCause::Shutdown, "shutdown_in_progress"),
     (PauseCause::Failover, "failover_in_progress"),
@@ -61,6 +64,11 @@ impl Pause {
     /// Whether a CLIENT PAUSE is active.
     pub fn is_by_client(&self) -> bool {
         self.causes[index_of(PauseCause::Client)].is_some()
+    }
+
+    /// Whether this is the cause of the pause, and the only one.
+    pub(crate) fn is_only_by(&self, cause: PauseCause) -> bool {
+        self.causes.iter().enumerate().all(|(index, pause)| pause.is_some() == (index == index_of(cause)))
     }
 
     fn follow(&mut self, now: MonoTime) {

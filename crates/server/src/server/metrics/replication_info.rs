@@ -74,6 +74,7 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
     fields! { out; "master_last_io_seconds_ago": idle; }
     fields! { out; "master_sync_in_progress": u8::from(master.is_syncing()); }
     fields! { out; "master_sync_refused": u8::from(master.is_refused(now)); }
+    fields! { out; "master_safety_copy_failed": u8::from(master.is_safety_copy_overdue()); }
     fields! { out; "slave_read_repl_offset": offset + (master.stream.len() + master.early.bytes()) as u64; }
     fields! { out; "slave_repl_offset": offset; }
     // The buffer of a dual-channel full sync, under both Redis's and Valkey's field names.
@@ -95,6 +96,8 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
         fields! { out; "master_link_down_since_seconds": master.down_since.map_or(-1, |since| seconds_since(since) as i64); }
         if master.awaits_disk {
             fields! { out; "master_link_down_reason": "disk-write-error"; }
+        } else if master.is_safety_copy_overdue() {
+            fields! { out; "master_link_down_reason": "safety-copy-failed"; }
         } else if master.foreign_syncs > 0 {
             fields! { out; "master_link_down_reason": "master-of-another-shard"; }
         } else if master.is_refused(now) {

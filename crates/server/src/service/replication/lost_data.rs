@@ -4,7 +4,9 @@
 //! The master detects this in PSYNC. A cluster master that has not served requests yet replies `-YIELDING`, and the
 //! replica is elected. Otherwise a master that started empty replies `-EMPTYMASTER`. The replica then keeps its data
 //! for a bounded time, during which Sentinel or an operator can promote it. After that it saves a safety copy and syncs
-//! from the master. If the master is not a Russet server, the replica checks its snapshot instead.
+//! from the master. A master that has loaded older data replies `-STALEMASTER`, with the time for which it pauses writes
+//! for a failover (`stale_master`). That is zero unless it has crashed under Sentinel. If the master is not a Russet
+//! server, the replica checks its snapshot instead.
 //!
 //! | the replica's `Refusal` | event | next state |
 //! |---|---|---|
@@ -13,8 +15,8 @@
 //! | `Until` | the period expires | `Waived`, with a safety copy |
 //! | any | a sync completes | `None` |
 //!
-//! In its handshake the replica announces `Offers`: whether it refuses an empty master (`keeps_data`), and whether it
-//! can replace a master that has lost all data (`replaces_empty`) or its latest writes (`replaces_stale`).
+//! In its handshake the replica announces `Offers`: whether it refuses an empty master (`keeps_data`) or a stale one
+//! (`keeps_newer`), and whether it can replace a master that has lost all data (`replaces_empty`) or its latest writes (`replaces_stale`).
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -24,7 +26,7 @@ use crate::persistence::last_run::{LastRun, RunState};
 use crate::persistence::load::Head;
 use crate::persistence::rdb::load::LoadError;
 use crate::replication::Replication;
-use crate::replication::master_link::{Offers, Refusal};
+use crate::replication::master_link::{Offers, Refusal, SafetyCopy};
 use crate::resp::CommandError;
 use crate::server::ClientId;
 use crate::server::sync_replication::SyncReplication;
@@ -35,6 +37,13 @@ use super::master;
 
 /// How long a replica outside a cluster refuses an empty master.
 const REFUSAL_US: u64 = 30_000_000;
+
+/// What a master has lost in its restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loss {
+    AllData,
+    LatestWrites,
+}
 
 /// The master's check of a PSYNC for this history and offset.
 ///
@@ -82,7 +91,29 @@ pub fn check_psync(
         let uptime_ms = now.mono.since(cx.identity.started) / 1000;
         return Err(CommandError::coded(format!("EMPTYMASTER {uptime_ms} {}", u8::from(has_keys(cx.keyspace)))));
     }
+    // A master with an in-sync set recovers the writes that it has acknowledged.
+    let has_in_sync_set = cx.sync_replication.is_some_and(SyncReplication::has_in_sync_set);
+    if offers.keeps_newer
+        && !has_in_sync_set
+        && offset.is_some_and(|offset| may_have_lost(cx.replication, replid, offset))
+    {
+        return Err(stale_master_reply(0));
+    }
     Ok(())
+}
+
+/// Whether a replica at `offset` of the history `replid` may have writes that this master has lost in its restart.
+fn may_have_lost(replication: &Replication, replid: &str, offset: ReplOffset) -> bool {
+    let Some(start) = &replication.start_position else { return false };
+    let is_loaded_history = start.replid.as_deref() == Some(replid);
+    let is_known = replication.former_replids.iter().chain([&replication.replid]).any(|name| name == replid);
+    // Offsets are continuous across changes of the ID, so they are comparable even if the files have an older one.
+    !replication.began_empty && (is_loaded_history || !is_known) && offset > start.offset
+}
+
+/// The reply to a replica with newer data, which should refuse this master for `wait_us`.
+pub(super) fn stale_master_reply(wait_us: u64) -> CommandError {
+    CommandError::coded(format!("STALEMASTER {}", wait_us / 1000))
 }
 
 /// Whether a replica at `offset` of the history `replid` has everything that this master loaded after a crash, and
@@ -121,13 +152,17 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
     let protects = cx.config.replica_refuse_empty_master && has_keys(cx.keyspace);
     let Some(master) = &cx.replication.master else { return Offers::default() };
     let cluster = cx.cluster.as_deref();
+    let may_refuse = cx.config.replica_refuse_empty_master
+        && master.is_trusted_with_data
+        && cx.replication.has_history
+        && master.refusal != Refusal::Waived;
+    let is_promotable = cx.config.replica_refuse_empty_master && cx.config.replica_priority > 0;
     Offers {
-        keeps_data: protects
-            && master.is_trusted_with_data
-            && cx.replication.has_history
-            && master.refusal != Refusal::Waived,
+        keeps_data: protects && may_refuse,
+        // This holds without keys too, because the latest write may have deleted them.
+        keeps_newer: may_refuse,
         replaces_empty: protects && cluster.is_some_and(|cluster| cluster.can_replace_empty_master()),
-        replaces_stale: cluster.is_some_and(|cluster| cluster.can_replace_stale_master()),
+        replaces_stale: cluster.map_or(is_promotable, |cluster| cluster.can_replace_stale_master()),
         follows_planned_stop: cluster.is_some_and(|cluster| cluster.follows_planned_stop()),
         is_recovering: cx.replication.is_recovering(),
     }
@@ -142,15 +177,26 @@ pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u6
     let has_started_since_link_loss =
         master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000));
     if !has_keys {
-        refuse(cx, REFUSAL_US);
+        refuse(cx, Loss::AllData, REFUSAL_US);
     } else if has_started_since_link_loss {
         // The refusal period counts from the master's restart, because promoting this replica discards all writes that
         // the master has accepted since then.
-        refuse(cx, REFUSAL_US.saturating_sub(uptime_us));
+        refuse(cx, Loss::AllData, REFUSAL_US.saturating_sub(uptime_us));
     } else if master.refusal == Refusal::None {
         // Do not refuse the sync: there is no evidence that this master ever had this replica's data.
         master.refusal = Refusal::Waived;
         master.retry_at = now;
+    }
+}
+
+/// Handles a master's reply that it has older data, and pauses writes for `wait_us`. The link is already closed.
+pub(crate) fn handle_stale_master(cx: &mut ReplicationContext<'_>, wait_us: u64) {
+    let wait_us = wait_us.min(REFUSAL_US);
+    let deadline = cx.now.mono.plus_us(wait_us);
+    match &mut cx.replication.master {
+        // The master has restarted again, so its pause has a new end.
+        Some(master) if master.refusal != Refusal::None => master.refusal = Refusal::Until(deadline),
+        _ => refuse(cx, Loss::LatestWrites, wait_us),
     }
 }
 
@@ -166,7 +212,8 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
     let replid = &cx.replication.replid;
     // A Russet master that started empty lists its replication IDs in this field. Without the field, only a snapshot
     // without keys shows a loss.
-    let has_lost_all = match head.aux.iter().find(|(name, _)| name == BEGAN_EMPTY.as_bytes()) {
+    let began_empty_field = head.aux.iter().find(|(name, _)| name == BEGAN_EMPTY.as_bytes());
+    let has_lost_all = match began_empty_field {
         None => !head.has_keys,
         Some((_, names)) => {
             let is_own_history = names.split(|&byte| byte == b',').any(|name| name == replid.as_bytes());
@@ -179,15 +226,23 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
     let is_same_history = master.incoming.as_ref().is_some_and(|incoming| incoming.replid == *replid);
     let is_suspect = has_lost_all || master.refusal != Refusal::None;
     // A master that still has this replica's replication ID has not restarted, so its keys were deleted normally.
-    if is_same_history || !is_suspect {
+    if is_same_history {
         return Ok(());
     }
-    refuse(cx, REFUSAL_US);
-    Err(LoadError::Unwanted("Discarding the snapshot of a MASTER that has restarted without its data".to_owned()))
+    // Redis and Valkey continue the offset of their RDB file, or begin at zero. A Russet master has checked the PSYNC.
+    let is_behind = master.incoming.as_ref().is_some_and(|incoming| incoming.offset < cx.replication.offset());
+    if is_suspect {
+        refuse(cx, Loss::AllData, REFUSAL_US);
+    } else if is_behind && began_empty_field.is_none() {
+        refuse(cx, Loss::LatestWrites, 0);
+    } else {
+        return Ok(());
+    }
+    Err(LoadError::Unwanted("Discarding the snapshot of a MASTER that has restarted with less data".to_owned()))
 }
 
 /// Starts a period of `wait_us` in which this replica keeps its data, unless a refusal has begun or was waived already.
-fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
+fn refuse(cx: &mut ReplicationContext<'_>, loss: Loss, wait_us: u64) {
     // In a cluster the replica does not wait: a master that has not yielded accepts writes, which a promotion of this
     // replica would lose.
     let wait_us = if cx.cluster.is_some() { 0 } else { wait_us };
@@ -203,8 +258,9 @@ fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
             format!(" in {seconds} seconds. REPLICAOF NO ONE keeps the data; REPLICAOF {host} {port} discards them now")
         }
     };
+    let lost = if loss == Loss::AllData { "its data" } else { "its latest writes" };
     log::warning(&format!(
-        "MASTER {host}:{port} has restarted without its data. This replica will save a copy of its own data and resync{choice} \
+        "MASTER {host}:{port} has restarted without {lost}. This replica will save a copy of its own data and resync{choice} \
          (replica-refuse-empty-master)"
     ));
 }
@@ -215,7 +271,7 @@ pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
     let has_expired = matches!(master.refusal, Refusal::Until(until) if now >= until);
     if has_expired && master.link.is_none() && !master.is_syncing() {
         master.refusal = Refusal::Waived;
-        master.needs_safety_copy = true;
+        master.safety_copy = SafetyCopy::Due;
         master.retry_at = now;
     }
 }

@@ -15,6 +15,7 @@ pub mod replica;
 pub(super) mod retention;
 pub(super) mod safety_copy;
 pub(super) mod spill;
+pub mod stale_master;
 
 pub use context::ReplicationContext;
 

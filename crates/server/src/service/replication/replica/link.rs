@@ -324,6 +324,10 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
             disconnect(server);
             lost_data::handle_empty_master(&mut ReplicationContext::of(server), uptime_us, has_keys);
         }
+        Step::StaleMaster { wait_us } => {
+            disconnect(server);
+            lost_data::handle_stale_master(&mut ReplicationContext::of(server), wait_us);
+        }
         Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
         // The target of FAILOVER is a master already, so reconnect with an ordinary PSYNC.
         Step::TakenOver => {

@@ -22,8 +22,8 @@ use self::link::takes_stream;
 pub use ack::acknowledge_sync;
 pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, disconnect};
 pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
+pub(crate) use role::{aux_field, follow_configured, restore_history};
 pub use role::{drop_copy, follow, follow_moved, promote};
-pub(crate) use role::{follow_configured, restore_history};
 pub use stream::{apply, has_more};
 pub(crate) use stream::{apply_held, awaits_disk, before_request};
 

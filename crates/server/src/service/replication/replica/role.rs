@@ -8,7 +8,7 @@ use crate::replication::log::Log;
 use crate::replication::master_link::{Master, parse_offset};
 use crate::server::Server;
 use crate::server::client::wake::unblock_client;
-use crate::service::replication::{ReplicationContext, full_sync, master};
+use crate::service::replication::{ReplicationContext, full_sync, master, stale_master};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::sync_replication::SyncContext;
 use crate::service::{aof, disk_stall, history, sync_replication};
@@ -26,6 +26,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     debug_assert_eq!(server.propagation.offset(), server.propagation.ended_at(), "no epoch spans a change of master");
     if server.replication.master.is_none() {
         disk_stall::handle_demotion(server);
+        stale_master::handle_demotion(server);
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
@@ -125,7 +126,7 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     }
 }
 
-fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
+pub(crate) fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
     let found = report.aux.iter().find(|(field, _)| field == name);
     found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
 }
