@@ -893,3 +893,14 @@ fn a_change_is_broadcast_before_the_client_loses_access_in_the_same_turn() {
         assert_eq!(node.read("a"), None, "{change}");
     }
 }
+
+#[test]
+fn swapdb_invalidates_everything_that_clients_have_cached() {
+    let mut node = TestNode::new(&[]);
+    node.send("a", b"HELLO 3\r\nCLIENT TRACKING ON\r\nGET k\r\n");
+    node.read_raw("a");
+    node.send("b", b"SWAPDB 1 1\r\n");
+    assert_eq!(node.read_raw("a"), b"");
+    node.send("b", b"SWAPDB 0 1\r\n");
+    assert_eq!(node.read_raw("a"), b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+}

@@ -164,7 +164,7 @@ impl Events {
         }
     }
 
-    /// Notes that one or all databases are about to be emptied.
+    /// Notes that one or all databases are about to be emptied or exchanged.
     pub(super) fn flushing(&mut self) {
         if self.track_touched {
             self.flushed_at.push(self.touched.len());

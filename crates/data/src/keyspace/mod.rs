@@ -460,6 +460,8 @@ impl Keyspace {
         self.restart_access_walk(a, b);
         self.compression.note_swap(a, b);
         self.cache_stats.note_swap(a, b);
+        // Every key that a client has cached may now have another value.
+        self.events.flushing();
         self.events.swapped(a, b);
     }
 
