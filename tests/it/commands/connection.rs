@@ -904,3 +904,14 @@ fn swapdb_invalidates_everything_that_clients_have_cached() {
     node.send("b", b"SWAPDB 0 1\r\n");
     assert_eq!(node.read_raw("a"), b">2\r\n$10\r\ninvalidate\r\n_\r\n");
 }
+
+#[test]
+fn client_reply_is_refused_inside_a_transaction() {
+    let mut node = TestNode::new(&[]);
+    for mode in ["SKIP", "OFF", "ON"] {
+        assert_eq!(node.ask("MULTI"), "OK");
+        assert_eq!(node.ask(&format!("CLIENT REPLY {mode}")), "(error) ERR Command not allowed inside a transaction");
+        assert!(node.ask("EXEC").starts_with("(error) EXECABORT"));
+        assert_eq!(node.ask("PING"), "PONG");
+    }
+}

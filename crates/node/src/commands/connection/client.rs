@@ -473,7 +473,8 @@ const CLIENT_REPLY: Command = Command {
         group: Group::Connection,
         complexity: "O(1)",
         summary: "Turns replies to the connection on or off, or skips one.",
-        flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
+        // The reply to EXEC has an element for each command, so a missing one would shift all later replies.
+        flags: Flags::LOADING.or(Flags::NO_MULTI).or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,
         arguments: &[oneof("action", &[token("on", "ON"), token("off", "OFF"), token("skip", "SKIP")])],
         ..INFO
