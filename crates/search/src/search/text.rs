@@ -1,4 +1,5 @@
-//! Splits text into words as RediSearch does. Documents and queries use the same rules.
+//! Splits text into words as RediSearch does, except that line ends separate words. Documents and queries use the same
+//! rules.
 //!
 //! Chinese is split without a dictionary: each ideograph is a word, and queries ask for adjacent ones.
 
@@ -12,8 +13,8 @@ pub const CLAUSE_END: &[u8] = "。".as_bytes();
 
 /// The words of a text, unescaped and in lower case.
 ///
-/// A word ends at a space, a tab, or ASCII punctuation other than the underscore. A backslash makes the next character
-/// part of the word. Control characters are dropped, so a line feed alone does not separate words.
+/// A word ends at ASCII white space, or at ASCII punctuation other than the underscore. A backslash makes the next
+/// character part of the word. Other control characters are dropped.
 pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
     tokens(Language::default(), text).map(|(_, word)| word)
 }
@@ -85,7 +86,7 @@ fn is_default_stop_word(word: &[u8]) -> bool {
 }
 
 fn is_separator(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t') || byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\')
+    matches!(byte, b' ' | b'\t'..=b'\r') || byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\')
 }
 
 fn is_ideograph(character: char) -> bool {
@@ -159,10 +160,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_split_as_by_redisearch() {
+    fn text_is_split_at_white_space_and_punctuation() {
         let cases: [(&str, &[&str]); 6] = [
             ("Hello, big_world! x/y?z`w", &["hello", "big_world", "x", "y", "z", "w"]),
-            ("aa\nbb cc\tdd \r\n ee\x7f", &["aabb", "cc", "dd", "ee"]),
+            ("aa\nbb\rcc\tdd \r\n e\x7fe\x0cff", &["aa", "bb", "cc", "dd", "ee", "ff"]),
             (r"foo\-Bar x\ y a\\b c\d tail\", &["foo-bar", "x y", r"a\b", "cd", "tail"]),
             (r"a\\ b", &[r"a\", "b"]),
             ("ÄÖÜ Straße a\u{a0}b", &["äöü", "straße", "a\u{a0}b"]),

@@ -134,3 +134,19 @@ fn reducers_skip_rows_without_a_number() {
         assert!(reply.contains(&format!("[r {result}]")), "{reducer} of {group}: {reply}");
     }
 }
+
+#[test]
+fn line_ends_separate_words() {
+    super::check_search(&[r#"
+> FT.CREATE idx SCHEMA t TEXT
+OK
+> HSET {a}1 t "first line\nsecond\r\nthird\rfourth"
+(int) 1
+> FT.SEARCH idx "line second third fourth" LIMIT 0 0
+[(int) 1]
+> FT.SEARCH idx "second\nthird" LIMIT 0 0
+[(int) 1]
+> FT.SEARCH idx linesecond LIMIT 0 0
+[(int) 0]
+"#]);
+}
