@@ -96,3 +96,17 @@ fn a_large_window_is_fused_across_turns() {
     let reply = ask(&mut node, query);
     assert!(reply.starts_with("[total_results (int) 3000 results [[__key 1 "), "{reply}");
 }
+
+#[test]
+fn a_linear_fusion_ranks_the_nearest_vector_first_under_the_inner_product() {
+    check_search(&[r#"
+> FT.CREATE idx SCHEMA t TEXT n NUMERIC v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC IP
+OK
+> HSET {a}1 n 1 v "\x01"
+(int) 2
+> HSET {b}2 n 2 v "\xff"
+(int) 2
+> FT.HYBRID idx SEARCH none VSIM @v $V COMBINE LINEAR 0 LOAD 2 @n @__score PARAMS 2 V "\x01"
+[total_results (int) 2 results [[n 1 __score 0.7] [n 2 __score 0]] warnings [] execution_time ...]
+"#]);
+}

@@ -30,8 +30,8 @@ impl Fusion {
         if let Some((_, distance)) = &mut ranks[1] {
             *distance = match self.metric {
                 Metric::L2 => 1.0 / (1.0 + *distance),
-                Metric::Cosine => (2.0 - *distance) / 2.0,
-                Metric::InnerProduct => (1.0 + *distance) / 2.0,
+                // Both distances are one minus a similarity.
+                Metric::Cosine | Metric::InnerProduct => (2.0 - *distance) / 2.0,
             };
         }
         let share = |side: usize| match (ranks[side], self.method) {
