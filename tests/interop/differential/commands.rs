@@ -219,7 +219,7 @@ const STREAMS: &[Line] = &[
     (Exact, "XACKDEL {stream} [g|h] [|KEEPREF|DELREF|ACKED] IDS 2 {sid} {sid}"),
     (
         Exact,
-        "XCLAIM {stream} [g|h] [c|d] 0 {sid} {sid} [||RETRYCOUNT {small}|TIME 1000] [|FORCE] [|JUSTID] [||LASTID {sid}]",
+        "XCLAIM {stream} [g|h] [c|d] 0 {sid} {sid} [||RETRYCOUNT {small}|TIME 1000] [|FORCE] [|JUSTID] [||LASTID 0-0]",
     ),
     (Exact, "XAUTOCLAIM {stream} [g|h] [c|d] 0 [-|{sid}|{openid}] [|COUNT {small}] [|JUSTID]"),
     (Exact, "XPENDING {stream} [g|h]"),

@@ -590,3 +590,21 @@ fn consumer_group_changes_do_not_trigger_watch() {
     }
     check("> WATCH s\nOK\nb> XGROUP CREATE s g 0 MKSTREAM\nOK\n> MULTI\nOK\n> EXEC\n(nil)");
 }
+
+#[test]
+fn the_lag_follows_the_lastid_of_xclaim() {
+    for (last_id, lag) in [("1-1", "(int) 3"), ("2-1", "(int) 2"), ("3-1", "(nil)"), ("4-1", "(int) 0")] {
+        let mut node = crate::runner::TestNode::new(&[]);
+        for id in 1..=4 {
+            node.ask(&format!("XADD s {id}-1 f v"));
+        }
+        node.ask("XGROUP CREATE s g 0");
+        node.ask("XREADGROUP GROUP g c COUNT 2 STREAMS s >");
+        if last_id == "1-1" {
+            node.ask("XGROUP SETID s g 0 ENTRIESREAD 0");
+        }
+        node.ask(&format!("XCLAIM s g d 0 1-1 LASTID {last_id}"));
+        let groups = node.ask("XINFO GROUPS s");
+        assert!(groups.contains(&format!("lag {lag}")), "LASTID {last_id}: {groups}");
+    }
+}

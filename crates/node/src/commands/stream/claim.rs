@@ -240,11 +240,15 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
 fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptions, now: i64) -> Option<ClaimResults> {
     let (owner, created_consumer) = touch_consumer(stream, name, consumer, now)?;
     let mut results = ClaimResults { created_consumer, ..ClaimResults::default() };
-    let group = stream.group_mut(name)?;
-    if let Some(last) = options.last_id.filter(|last| *last > group.last_id) {
+    let old_last_id = stream.group(name)?.last_id;
+    if let Some(last) = options.last_id.filter(|last| *last > old_last_id) {
+        let entries_read = stream::entries_before(stream, last);
+        let group = stream.group_mut(name)?;
         group.last_id = last;
+        group.entries_read = entries_read;
         results.advanced_last_id = true;
     }
+    let group = stream.group(name)?;
     results.last_id = group.last_id;
     results.entries_read = group.entries_read;
     for &id in &options.ids {
@@ -296,7 +300,8 @@ fn reply_claimed(cx: &mut DataContext<'_>, key: &[u8], claimed: &[Claimed], just
 /// Counts and propagates claims.
 fn record_claims(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u8], results: &ClaimResults) {
     let ClaimResults { claimed, last_id, entries_read, .. } = results;
-    if results.advanced_last_id && claimed.is_empty() {
+    // The XCLAIM of a Redis replica does not update the count of read entries.
+    if results.advanced_last_id {
         propagate_group(cx, key, group, *last_id, *entries_read);
         cx.db.count_changes(1);
     }
