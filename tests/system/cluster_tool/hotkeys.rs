@@ -117,6 +117,18 @@ fn a_single_server_gets_no_size_from_another_database() {
 }
 
 #[test]
+fn the_printed_cleanup_of_a_leftover_session_works_on_a_single_server() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    lab.ok("ping @0 --wait 55");
+    lab.call::<()>(0, "HOTKEYS START METRICS 1 NET");
+    lab.call::<()>(0, "HOTKEYS STOP");
+    let text = lab.ok(MEASURE);
+    lab.ok(printed_command(&text[text.find("If nobody").expect("a remedy")..]));
+    assert!(!lab.ok(MEASURE).contains("If nobody"));
+}
+
+#[test]
 fn the_sessions_of_others_are_kept_and_info_is_used_instead() {
     let lab = Lab::cluster(3, 0, "");
     // This key belongs to the first master.
@@ -211,10 +223,10 @@ fn a_measurement_outlasts_the_servers_timeout() {
 }
 
 /// Imitates Valkey 9.2 as its manual describes it. Returns the port.
-fn valkey_with_window(window: &'static str, duration_ms: u32) -> u16 {
+fn valkey_with_window(window: &'static str, top_k: u32) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
-    let info = format!("valkey_version:9.2.0\r\nrole:master\r\nhotkeys_last_window_duration_ms:{duration_ms}\r\n");
+    let info = "valkey_version:9.2.2\r\nrole:master\r\n";
     let serve = move |stream: std::net::TcpStream| {
         let mut reader = BufReader::new(&stream);
         let mut parser = redis::Parser::new();
@@ -222,6 +234,7 @@ fn valkey_with_window(window: &'static str, duration_ms: u32) -> u16 {
             let words: Vec<String> = redis::from_redis_value(request).expect("a command");
             let reply = match words.join(" ").as_str() {
                 "HOTKEYS GET" => window.to_owned(),
+                "CONFIG GET hotkeys-top-k" => format!("*2\r\n$13\r\nhotkeys-top-k\r\n$1\r\n{top_k}\r\n"),
                 _ if words[0] == "INFO" => format!("${}\r\n{info}\r\n", info.len()),
                 _ => "-ERR unknown command\r\n".to_owned(),
             };
@@ -230,7 +243,6 @@ fn valkey_with_window(window: &'static str, duration_ms: u32) -> u16 {
     };
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let serve = serve.clone();
             std::thread::spawn(move || serve(stream));
         }
     });
@@ -243,14 +255,14 @@ fn the_request_rates_of_valkey_are_used_if_its_detection_is_enabled() {
                           *6\r\n+key\r\n+other\r\n+db\r\n:0\r\n+qps\r\n:200\r\n";
     let lab = &Lab::new();
     let cases = [
-        (WINDOW, 1000, 0, "The key \"sale\" is hot"),
-        ("*0\r\n", 1000, 0, "No key or shard stands out"),
+        (WINDOW, 8, 0, "The key \"sale\" is hot"),
+        ("*0\r\n", 8, 0, "No key or shard stands out"),
         ("*0\r\n", 0, 1, "hotkeys-top-k"),
     ];
     std::thread::scope(|scope| {
-        for (window, duration_ms, exit_code, text) in cases {
+        for (window, top_k, exit_code, text) in cases {
             scope.spawn(move || {
-                let port = valkey_with_window(window, duration_ms);
+                let port = valkey_with_window(window, top_k);
                 let report = expect(&mut lab.tool(&format!("cluster hotkeys {port} --seconds 1")), exit_code, text);
                 assert!(!report.contains("RESET"), "{report}");
                 assert!(!report.contains("\"other\" is hot"), "{report}");

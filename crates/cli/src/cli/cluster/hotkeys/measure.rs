@@ -128,8 +128,11 @@ impl Meter<'_> {
         match results {
             Ok(results) => measurement.add_session(&results),
             Err(Obstacle::ContinuousDetection) => {
-                let [window, info] = client.pipeline(address, [GET, HOTKEYS_INFO]).await?;
-                measurement.add_window(&window?, &Fields::parse(&info?));
+                let window = client.call(address, GET).await?;
+                // A user who may not read the directive does not learn whether the detection is on.
+                let config = client.fields(address, &["CONFIG", "GET", "hotkeys-top-k"]).await;
+                let is_detecting = config.is_ok_and(|config| config.number("hotkeys-top-k") > 0);
+                measurement.add_window(&window, is_detecting);
             }
             Err(obstacle) => measurement.add_info(&client.fields(address, HOTKEYS_INFO).await?, obstacle),
         }
@@ -269,9 +272,9 @@ impl Measurement {
         self.total.cpu_us = number(results, "all-commands-all-slots-us") as f64 / seconds;
     }
 
-    fn add_window(&mut self, window: &Frame, info: &Fields) {
-        // An empty list means that no key was used only if a window has been completed.
-        if window.elements().is_empty() && info.number("hotkeys_last_window_duration_ms") == 0 {
+    fn add_window(&mut self, window: &Frame, is_detecting: bool) {
+        // An empty list means that no key was used only if the detection is on.
+        if window.elements().is_empty() && !is_detecting {
             self.source = Source::Nothing(Obstacle::ContinuousDetection);
             return;
         }

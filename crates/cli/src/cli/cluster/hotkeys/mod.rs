@@ -78,7 +78,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut load = Load::new(shards(&survey, &results));
     add_value_sizes(session, &mut load).await;
     let measurements: Vec<&Measurement> = results.iter().flatten().collect();
-    let mut outcome = report::outcome(seed, &load, &measurements, &errors);
+    let mut outcome = report::outcome(seed, is_standalone, &load, &measurements, &errors);
     if is_standalone {
         outcome.text += "Outside a cluster, only the given server is measured. Measure each replica separately.\n";
     }

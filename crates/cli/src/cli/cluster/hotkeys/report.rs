@@ -15,7 +15,13 @@ const LARGE_VALUE_BYTES: u64 = 100_000;
 /// A longer list of nodes is abbreviated.
 const NAMED_NODES_MAX: usize = 3;
 
-pub(super) fn outcome(seed: &Address, load: &Load, nodes: &[&Measurement], errors: &[Error]) -> Outcome {
+pub(super) fn outcome(
+    seed: &Address,
+    is_standalone: bool,
+    load: &Load,
+    nodes: &[&Measurement],
+    errors: &[Error],
+) -> Outcome {
     let seconds = nodes.iter().map(|node| node.seconds).fold(0.0, f64::max);
     let remedies = remedies(seed, load);
     let is_complete = errors.is_empty() && !nodes.iter().any(|node| matches!(node.source, Source::Nothing(_)));
@@ -32,7 +38,7 @@ pub(super) fn outcome(seed: &Address, load: &Load, nodes: &[&Measurement], error
     if remedies.is_empty() {
         text += if is_complete { "No key or shard stands out.\n" } else { "Nothing that was measured stands out.\n" };
     }
-    for note in source_notes(seed, nodes) {
+    for note in source_notes(seed, is_standalone, nodes) {
         text += &wrap(&note);
     }
     for error in errors {
@@ -151,7 +157,7 @@ fn key_remedy(load: &Load, key: &Key) -> String {
 }
 
 /// The notes on nodes without a session, grouped by reason.
-fn source_notes(seed: &Address, nodes: &[&Measurement]) -> Vec<String> {
+fn source_notes(seed: &Address, is_standalone: bool, nodes: &[&Measurement]) -> Vec<String> {
     let mut groups: BTreeMap<(&str, &Obstacle), Vec<String>> = BTreeMap::new();
     for node in nodes {
         let group = match &node.source {
@@ -171,7 +177,8 @@ fn source_notes(seed: &Address, nodes: &[&Measurement]) -> Vec<String> {
         }
         let mut note = format!("The keys of {names} {consequence}. The reason: {}.", reason(obstacle));
         if *obstacle == Obstacle::FinishedSession {
-            note += &format!(" If nobody needs them, run `russet cluster call {seed} HOTKEYS RESET`");
+            let tool = if is_standalone { "cli" } else { "cluster call" };
+            note += &format!(" If nobody needs them, run `russet {tool} {seed} HOTKEYS RESET`");
         }
         notes.push(note);
     }
@@ -185,7 +192,7 @@ fn reason(obstacle: &Obstacle) -> &'static str {
         Obstacle::RemovedSession => "another client has removed the HOTKEYS session",
         Obstacle::NoPermission => "this user may not run HOTKEYS",
         Obstacle::Unsupported => "the server lacks the HOTKEYS sessions of Redis 8.6",
-        Obstacle::ContinuousDetection => "hotkeys-top-k is 0 there, or the first window has not ended yet",
+        Obstacle::ContinuousDetection => "hotkeys-top-k is 0 there, or this user may not read that directive",
     }
 }
 
