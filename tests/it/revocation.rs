@@ -106,13 +106,3 @@ fn a_script_cannot_change_its_user() {
     let reply = send(&mut node, "AUTH a x, EVAL redis.call('ACL','DELUSER','a') 0");
     assert!(reply.contains("not allowed from script"), "{reply}");
 }
-
-#[test]
-fn a_user_that_disables_itself_ends_its_transaction() {
-    assert!(!continues_after("a", "ACL SETUSER a off"));
-    assert!(continues_after("a", "ACL SETUSER b off"));
-
-    // As in Redis, a connection outlives the disabling of its user.
-    let mut node = with_users();
-    assert_eq!(send(&mut node, "AUTH a x, ACL SETUSER a off, MULTI, ACL SETUSER b off, SET k v, EXEC"), "[OK OK]");
-}

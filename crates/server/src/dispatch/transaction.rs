@@ -90,8 +90,6 @@ fn run_commands(
         if server.tracking.clients > 0 {
             deliver::broadcast_before_acl_change(server, index, queued.id, &argv);
         }
-        let is_acl_change = matches!(server.commands.entry(queued.id).full_name.as_str(), "acl|setuser" | "acl|load");
-        let was_enabled = is_acl_change && has_enabled_user(server, index);
         match call::call(server, index, queued.id, &argv, &[], call::Mode::Transaction) {
             Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,
@@ -99,25 +97,8 @@ fn run_commands(
                 write_error(server, index, "ERR Command not allowed inside a transaction")
             }
         }
-        if was_enabled && !has_enabled_user(server, index) {
-            refuse_all(server, index, queue);
-        }
     }
     true
-}
-
-fn has_enabled_user(server: &Server, index: ClientIndex) -> bool {
-    let user = server.clients.get_at(index).and_then(|client| server.acl.user(&client.user));
-    user.is_some_and(|user| user.is_on)
-}
-
-/// Refuses the remaining commands of a transaction that has disabled its own user.
-#[cold]
-fn refuse_all(server: &mut Server, index: ClientIndex, queue: &mut std::collections::VecDeque<QueuedCommand>) {
-    for queued in queue.drain(..) {
-        permission::note_denied(server, index, queued.id, &[], Denied::Command, Context::Multi);
-        write_error(server, index, "NOPERM The user was disabled or deleted earlier in this transaction");
-    }
 }
 
 /// The number of read-only commands at the end of `queue`. A transaction can neither pause nor evict, so these commands
