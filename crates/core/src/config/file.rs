@@ -14,6 +14,7 @@ use super::modules::{self, BuiltInModule};
 use super::protected_mode;
 use super::rewrite::SIGNATURE;
 use super::setting::{Origin, Shape};
+use super::source_lines::without_secrets;
 use super::table::{Config, DIRECTIVES};
 use super::words::{quote, split_words};
 use std::fmt::Write as _;
@@ -128,7 +129,7 @@ impl LoadError {
             }
             LoadError::Whole(message) => writeln!(out, "\n*** FATAL CONFIG FILE ERROR ({product}) ***\n{message}"),
             LoadError::Line { number, text, message } => {
-                let text = String::from_utf8_lossy(text);
+                let text = without_secrets(text);
                 let place = match number {
                     Some(number) => format!("configuration file, at line {number}"),
                     None => "command line".to_owned(),

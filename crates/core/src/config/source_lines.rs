@@ -80,6 +80,25 @@ pub fn readers_of_config(path: &[u8], content: &[u8]) -> Readers {
     if has_secret { Readers::OwnerAndGroup } else { Readers::Unchanged }
 }
 
+/// An invalid line as an error may quote it: without its values if one of them can be a secret.
+pub(super) fn without_secrets(line: &[u8]) -> String {
+    // The line may be TOML, or have unbalanced quotes, so it cannot be parsed.
+    let pieces = line.split(|byte| byte.is_ascii_whitespace() || b"=\"'".contains(byte));
+    let words: Vec<Vec<u8>> = pieces.filter(|piece| !piece.is_empty()).map(<[u8]>::to_vec).collect();
+    let [name, first, ..] = words.as_slice() else { return String::from_utf8_lossy(line).into_owned() };
+    let (name, first) = (String::from_utf8_lossy(name), String::from_utf8_lossy(first));
+    let lower_name = name.to_ascii_lowercase();
+    let is_misspelled_secret = Directive::find(lower_name.as_bytes()).is_none()
+        && ["pass", "auth", "secret"].iter().any(|part| lower_name.contains(part));
+    if !is_secret(&words) && !is_misspelled_secret {
+        return String::from_utf8_lossy(line).into_owned();
+    }
+    match lower_name.as_str() {
+        "user" | "sentinel" | "rename-command" => format!("{name} {first} (redacted)"),
+        _ => format!("{name} (redacted)"),
+    }
+}
+
 /// Whether a line holds a password, the hash of one, or another secret.
 fn is_secret(words: &[Vec<u8>]) -> bool {
     let [name, first, rest @ ..] = words else { return false };

@@ -177,6 +177,23 @@ fn errors_read_as_those_of_redis() {
 }
 
 #[test]
+fn an_error_does_not_quote_a_secret() {
+    let cases = [
+        ("requirepass hunter2 and more", "requirepass (redacted)"),
+        ("masterauth \"hunter2", "masterauth (redacted)"),
+        ("requirpass hunter2", "requirpass (redacted)"),
+        ("user app >hunter2\nuser app on >hunter2", "user app (redacted)"),
+        ("sentinel auth-pass main hunter2", "sentinel auth-pass (redacted)"),
+        ("tls-auth-clients maybe", "tls-auth-clients maybe"),
+    ];
+    for (text, quoted) in cases {
+        let said = refusal(text, &[]);
+        assert!(said.contains(&format!(">>> '{quoted}'\n")) && !said.contains("hunter2"), "{said}");
+    }
+    assert!(!refusal("hz 1", &["--requirepass", "hunter2", "more"]).contains("hunter2"));
+}
+
+#[test]
 fn lines_are_read_in_order_and_lists_add_up() {
     let text = "SAVE 1 2\r\nsave 3 4\n  # note\nport 1\nport 2\ninclude inc*.conf\nlogfile \"a\\x41\"\nbind 127.0.0.1 ::1\n\
                 rename-command GET \"\"\nuser bob on\nmy.setting 1\nloadmodule /m a b\nreplicaof no one\nslave-priority 3\n\
