@@ -12,6 +12,7 @@
 //! and at its end once it is closed. They are written if the loaded manifest had them, and in backups; otherwise the
 //! text is what Redis 7 and Valkey write.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -188,6 +189,7 @@ impl Manifest {
             let file = FileInfo::parse(line).map_err(bad_line)?;
             manifest.add(file).map_err(bad_line)?;
         }
+        manifest.reserve_history();
         Ok(manifest)
     }
 
@@ -211,6 +213,19 @@ impl Manifest {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the removal of the history from deleting a file that is in use.
+    fn reserve_history(&mut self) {
+        // A manifest may list the same name as obsolete and as current.
+        let current: BTreeSet<Vec<u8>> = self.files().map(|file| file.name.clone()).collect();
+        self.history.retain(|file| !current.contains(&file.name));
+        // New files are numbered after the obsolete ones, whose former kind only their names show.
+        for file in &self.history {
+            let last_seq =
+                if file.name.ends_with(b".incr.aof") { &mut self.incremental_seq } else { &mut self.base_seq };
+            *last_seq = file.seq.max(*last_seq);
+        }
     }
 
     /// Serializes the manifest.
@@ -469,6 +484,21 @@ mod tests {
         ] {
             assert!(refusal(&format!("{bad}\n")).contains("Invalid AOF manifest file format"), "{bad}");
         }
+    }
+
+    #[test]
+    fn new_files_are_numbered_after_the_history() {
+        let names = Names::new(Path::new("dir"), b"a");
+        let text = b"file a.2.base.rdb seq 2 type b\nfile a.7.incr.aof seq 7 type h\nfile a.4.base.aof seq 4 type h\n";
+        let mut manifest = Manifest::parse(text).unwrap();
+        assert_eq!(manifest.new_incremental(&names, 0), b"a.8.incr.aof");
+        assert_eq!(manifest.new_base(&names, true), b"a.5.base.rdb");
+    }
+
+    #[test]
+    fn a_current_file_is_never_history() {
+        let manifest = Manifest::parse(b"file a.1.incr.aof seq 1 type h\nfile a.1.incr.aof seq 1 type i\n").unwrap();
+        assert_eq!(manifest.emit(), b"file a.1.incr.aof seq 1 type i\n");
     }
 
     #[test]
