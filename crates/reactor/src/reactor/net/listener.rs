@@ -236,11 +236,16 @@ fn listen_unix(config: &Config) -> io::Result<Option<Listener>> {
 
 /// Creates the socket's file with its group and mode. Nobody can connect yet, whatever the umask has allowed.
 fn bind_unix(path: &str, config: &Config) -> io::Result<Socket> {
+    let address = SockAddr::unix(path)?;
+    if has_listener(&address)? {
+        let why = format!("another process listens on {path}. Stop it, or give this server its own unixsocket.");
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, why));
+    }
     // An earlier process may have left its socket. If the file cannot be removed, `bind` fails and reports it.
     let _ = fs::remove_file(path);
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&SockAddr::unix(path)?)?;
+    socket.bind(&address)?;
     if !config.unixsocketgroup.is_empty() {
         let name = config.unixsocketgroup.display();
         let group = sys::group_id(&name).ok_or_else(|| io::Error::other(format!("no group '{name}'")))?;
@@ -250,6 +255,17 @@ fn bind_unix(path: &str, config: &Config) -> io::Result<Socket> {
         fs::set_permissions(path, fs::Permissions::from_mode(config.unixsocketperm))?;
     }
     Ok(socket)
+}
+
+/// Does a process listen on this Unix socket?
+fn has_listener(address: &SockAddr) -> io::Result<bool> {
+    let probe = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    probe.set_nonblocking(true)?;
+    Ok(match probe.connect(address) {
+        Ok(()) => true,
+        // The listener's backlog is full.
+        Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+    })
 }
 
 #[cfg(test)]
