@@ -858,6 +858,8 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         wait_until("it serves", || conn.ask_inline("SET k first") == "+OK");
         let pid = info::number(&conn.ask_inline("INFO server"), "process_id");
         let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
+        let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
+        assert!(log.contains(&why), "{why}: {log}");
         // A server that writes no files may share the directory, and loads the existing files.
         let second =
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
@@ -868,14 +870,13 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         if own == SAVING {
             assert_eq!(other.ask_inline("SAVE"), format!("-ERR {why}"));
             assert_eq!(other.ask_inline("BGSAVE"), format!("-ERR {why}"));
+            assert_eq!(other.ask_inline("CONFIG SET save \"900 1\""), refused("save"));
             assert_eq!(other.ask_inline("CONFIG SET dbfilename other.rdb save \"900 1\""), "+OK");
             assert_eq!(other.ask_inline("CONFIG SET dbfilename dump.rdb"), refused("dbfilename"));
             assert_eq!(other.ask_inline("SAVE"), "+OK");
             assert_eq!(other.ask_inline("CONFIG SET save \"\" dbfilename dump.rdb"), "+OK");
             assert_eq!(other.ask_inline("SHUTDOWN SAVE"), "-ERR Errors trying to SHUTDOWN. Check logs.");
         } else {
-            let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
-            assert!(log.contains(&why), "{why}: {log}");
             assert_eq!(other.ask_inline("CONFIG SET appendonly yes"), refused("appendonly"));
             assert!(other.ask_inline("BGREWRITEAOF").starts_with("-ERR "));
             assert_eq!(other.ask_inline("SAVE"), "+OK");
@@ -886,36 +887,10 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         assert_eq!(other.ask_inline("CONFIG SET save \"900 1\" appendonly yes"), "+OK");
         let third = refusal(&["--dir", &path, "--appendonly", "yes"]).1;
         assert!(third.contains("appendonly.aof is written by another server"), "{third}");
+        let third = refusal(&["--dir", &path, "--save", "900 1"]).1;
+        assert!(third.contains("dump.rdb is written by another server"), "{third}");
     }
     std::fs::remove_dir_all(&folder).expect("the folder goes");
-}
-
-#[test]
-fn a_second_server_with_save_points_serves_and_saves_only_once_it_holds_the_lock() {
-    let mut first = Server::start(env!("CARGO_BIN_EXE_russet"), &SAVING);
-    let (path, dump) = (first.dir().display().to_string(), first.dir().join("dump.rdb"));
-    wait_until("it serves", || Conn::to(&first).ask_inline("PING") == "+PONG");
-    let [mut leaving, staying] = ["900 1", "1 1"].map(|save| {
-        let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", save]);
-        wait_until("it serves", || Conn::to(&server).ask_inline("SET k second") == "+OK");
-        server
-    });
-    let mut idle = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--save", "900 1"]);
-    wait_until("it serves", || Conn::to(&idle).ask_inline("PING") == "+PONG");
-    let run_id = Conn::to(&leaving).ask_inline("INFO server").split_once("run_id:").unwrap().1.to_owned();
-    assert_eq!(Conn::to(&leaving).try_ask_inline("SHUTDOWN"), None);
-    assert!(leaving.process.wait_for_exit().success());
-    assert!(first.dir().join(format!("dump.rdb.{run_id:.8}")).exists());
-    let mut conn = Conn::to(&staying);
-    let uptime = |conn: &mut Conn| info::number(&conn.ask_inline("INFO server"), "uptime_in_seconds").to_string();
-    wait_until("its save point is overdue", || !["0", "1", "2"].contains(&uptime(&mut conn).as_str()));
-    assert!(conn.ask_inline("SET k again") == "+OK" && !dump.exists());
-    first.process.kill();
-    wait_until("it saves", || dump.exists());
-    drop(staying);
-    std::fs::write(first.dir().join("dump.rdb"), "newer").expect("a file");
-    assert_eq!(Conn::to(&idle).try_ask_inline("SHUTDOWN"), None);
-    assert!(idle.process.wait_for_exit().success() && std::fs::read(dump).unwrap() == b"newer");
 }
 
 #[test]

@@ -60,7 +60,6 @@ russet_core::workspace_methods! {
     }
     ClaimsMethods for Claims {
         fn claim_for_writer(self: &mut Self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String>;
-        fn holds_rdb(self: &Self) -> bool;
     }
     CommandBatchMethods for CommandBatch {
         fn visit_with_long<E>(

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use self::lock_file::{Claim, DeferredClaim, LockFile};
 use crate::base::disk::Disk;
-use crate::base::log;
 use crate::config::Config;
 
 /// A kind of file that a server writes.
@@ -43,26 +42,18 @@ pub struct Claimant<'a> {
 
 impl Claims {
     /// Claims the files that the server writes automatically: the RDB file if there are save points, and the AOF if it
-    /// is enabled. If another server has claimed the RDB file, each save asks for it again.
+    /// is enabled.
     ///
     /// # Errors
-    /// If another server has claimed the AOF, or an RDB file that would replace one that this server can write.
+    /// If another server has claimed one of them.
     pub fn follow(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
         if claimant.config.appendonly {
             self.claim(Written::Aof, claimant)?;
         }
-        if claimant.config.save.0.is_empty() && !self.holds_rdb() && self.deferred.is_empty() {
+        if !claimant.config.save.0.is_empty() {
+            self.claim(Written::Rdb, claimant)?;
+        } else if self.rdb.is_none() && self.deferred.is_empty() {
             self.lock_file(Written::Rdb, claimant).remove_if_stale(claimant.disk);
-        }
-        if !claimant.config.save.0.is_empty()
-            && let Err(why) = self.claim(Written::Rdb, claimant)
-        {
-            if self.rdb.is_some() {
-                return Err(why);
-            }
-            log::warning(&format!(
-                "WARNING: {why}. This server cannot save until that process exits. Give it its own dir or dbfilename."
-            ));
         }
         Ok(())
     }
@@ -88,7 +79,7 @@ impl Claims {
     pub(crate) fn claim_for_writer(&mut self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String> {
         let lock_file = self.lock_file(Written::Rdb, claimant);
         let is_deferred = self.deferred.iter().any(|deferred| Arc::ptr_eq(deferred, &lock_file));
-        if self.holds_rdb() || (!is_deferred && lock_file.exists(claimant.disk)) {
+        if self.rdb.is_some() || (!is_deferred && lock_file.exists(claimant.disk)) {
             self.claim(Written::Rdb, claimant)?;
             return Ok(None);
         }
@@ -118,10 +109,6 @@ impl Claims {
     /// Releases the claim.
     pub fn give_back(&mut self, written: Written) {
         *self.place(written) = None;
-    }
-
-    pub(crate) fn holds_rdb(&self) -> bool {
-        self.rdb.is_some()
     }
 
     fn place(&mut self, written: Written) -> &mut Option<Claim> {

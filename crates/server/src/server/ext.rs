@@ -40,8 +40,6 @@ pub struct ServerExt {
     pub(crate) stream_hold: Option<StreamHold>,
     /// Has the master's stream been held back since this replica last applied all that it had received?
     pub(crate) has_held_commands: bool,
-    /// When a save point may next ask for the RDB file that another server has claimed.
-    pub(crate) rdb_claim_at: MonoTime,
     /// When the AOF was last written although an fsync was running. The next write is postponed again.
     pub(crate) aof_write_forced_at: MonoTime,
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.

@@ -16,7 +16,7 @@ use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::aof::{Aof, AofState};
-use crate::persistence::claims::{Claimant, Written};
+use crate::persistence::claims::Claimant;
 use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
 use crate::persistence::state::{LoadedAside, LoadedFrom};
@@ -390,7 +390,10 @@ fn note_loaded(persistence: &mut Persistence, keyspace: &Keyspace, report: &Load
 /// Starts loading the persisted data at startup. The server replies LOADING until `work` has inserted the last key.
 pub fn begin_at_start(server: &mut Server) {
     if let Err(why) = claim_files(&mut PersistenceContext::of(server)) {
-        log::warning(&format!("{why}. Give this server its own directory (dir), or disable appendonly."));
+        log::warning(&format!(
+            "{why}. Stop that server, give this one its own directory (dir), or disable persistence with save \"\" and \
+             appendonly no."
+        ));
         return server.exit(1);
     }
     if !read_manifest(&mut PersistenceContext::of(server)) {
@@ -445,10 +448,9 @@ fn claim_files(cx: &mut PersistenceContext<'_>) -> Result<(), String> {
     let claims = &mut cx.persistence.claims;
     let config = cx.config;
     let claimant = Claimant { disk: &*disk, config, process_id };
-    let files = [(Written::Rdb, !config.save.0.is_empty()), (Written::Aof, config.appendonly)];
     for _ in 1..CLAIM_TRIES {
-        if files.iter().all(|&(file, is_written)| !is_written || claims.claim(file, claimant).is_ok()) {
-            break;
+        if claims.follow(claimant).is_ok() {
+            return Ok(());
         }
         cx.host.sleep_us(CLAIM_PAUSE_US);
     }

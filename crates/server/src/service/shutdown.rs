@@ -451,13 +451,8 @@ fn save_before_exit(server: &mut Server, request: ShutdownRequest) -> bool {
     if wants_final_save(server, request) {
         log::notice("Saving the final RDB snapshot before exiting.");
         last_run::note_unsaved_shutdown(server);
-        let result = snapshot_queue::save_now(server);
-        has_saved = result.is_ok();
-        let is_file_taken = matches!(result, Err(snapshot::SaveRefusal::Taken(_)));
-        // If another server has claimed the RDB file, a file beside it will do. An explicit SAVE asks for the
-        // configured file, so it fails instead.
-        let is_on_disk = if is_file_taken && !request.save { save_beside(server) } else { has_saved };
-        if !is_on_disk {
+        has_saved = snapshot_queue::save_now(server).is_ok();
+        if !has_saved {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
                 if had_rewrite {
@@ -503,27 +498,8 @@ fn complete_aof(server: &mut Server, is_forced: bool) {
 
 /// Must the RDB file be saved before the exit? SAVE and NOSAVE take precedence over the save points.
 fn wants_final_save(server: &Server, request: ShutdownRequest) -> bool {
-    if request.save {
-        return true;
-    }
     let has_save_points = !server.config.save.0.is_empty();
-    if request.nosave || !has_save_points {
-        return false;
-    }
-    // Without a claim on the RDB file, another server may have saved to it meanwhile. Unchanged data must not replace
-    // that save.
-    let has_unsaved_changes = server.keyspace.dirty != server.persistence.dirty_saved;
-    server.persistence.claims.holds_rdb() || has_unsaved_changes
-}
-
-/// Saves unsaved changes under another name, because the RDB file belongs to another server. Returns false on failure.
-fn save_beside(server: &mut Server) -> bool {
-    let name = format!("{}.{:.8}", server.config.dbfilename.display(), server.identity.run_id);
-    log::warning(&format!("Saving to {name} instead. To load that file, start with --dbfilename {name}."));
-    let shared = std::mem::replace(&mut server.config.dbfilename, name.as_str().into());
-    let has_saved = snapshot_queue::save_now(server).is_ok();
-    server.config.dbfilename = shared;
-    has_saved
+    request.save || (has_save_points && !request.nosave)
 }
 
 /// Whether the rewrite that enables or repairs the AOF is unfinished. If so, the next startup would load older AOF

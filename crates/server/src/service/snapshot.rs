@@ -52,9 +52,6 @@ use super::{epoch, progress, workers};
 
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
-/// A server claims the RDB file before it saves, so that two servers never write the same file. If a save point is due
-/// while another server holds the claim, the next attempt follows after this delay.
-const CLAIM_RETRY_US: u64 = 1_000_000;
 
 /// Why a save cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,14 +142,12 @@ fn claim_rdb(cx: &mut PersistenceContext<'_>, waiting: Waiting) -> Result<Option
 
 /// Claims a file that this server is about to write. Fails if another server writes to it.
 pub(super) fn claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
-    try_claim(cx, written).inspect_err(|why| log::warning(why))
-}
-
-/// Like `claim`, without logging a failure.
-pub(super) fn try_claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
     let disk = cx.host.disk();
     let process_id = cx.identity.process_id;
-    cx.persistence.claims.claim(written, Claimant { disk: &*disk, config: cx.config, process_id })
+    cx.persistence
+        .claims
+        .claim(written, Claimant { disk: &*disk, config: cx.config, process_id })
+        .inspect_err(|why| log::warning(why))
 }
 
 /// Releases the claim on the RDB file or the AOF if the configuration does not call for that file and no write to it is
@@ -654,16 +649,6 @@ pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let save_point = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now);
     let Some((changes, seconds)) = save_point else { return };
-    // Another server held the file at the last attempt, so wait for `CLAIM_RETRY_US` to pass.
-    if now < server.ext().rdb_claim_at {
-        return;
-    }
-    // The file is claimed here because `begin_rdb` would log every failed attempt.
-    let claim = try_claim(&mut PersistenceContext::of(server), Written::Rdb);
-    if claim.is_err() {
-        server.ext_mut().rdb_claim_at = now.plus_us(CLAIM_RETRY_US);
-        return;
-    }
     log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));
     if begin_rdb(server).is_ok() {
         log::notice("Background saving started");
