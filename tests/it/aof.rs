@@ -328,7 +328,7 @@ fn a_rewrite_runs_beside_commands_and_can_be_interrupted_anywhere() {
             }
         }
         let names = node.host.disk.names();
-        assert_eq!(names.len(), 3, "nothing is left behind: {names:?}");
+        assert_eq!(names.len(), 4, "nothing is left behind: {names:?}");
         let mut again = found_on(node.host.disk.after_crash(), &lines);
         assert_eq!(digest(&mut again), end);
     }
@@ -761,7 +761,7 @@ fn no_write_is_replayed_twice_after_a_failed_directory_sync() {
         }
         assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("LLEN l"), "(int) 2");
         let names = node.host.disk.names();
-        assert_eq!(names.len(), 3, "{names:?}");
+        assert_eq!(names.len(), 4, "{names:?}");
     }
 }
 
@@ -819,7 +819,7 @@ fn deleting_history_files_blocks_only_the_calling_client() {
     let mut node = start(&[YES, ("aof-disable-auto-gc", "yes")]);
     assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");
     node.advance_ms(2);
-    assert_eq!(node.host.disk.names().len(), 5);
+    assert_eq!(node.host.disk.names().len(), 6);
     node.host.holds_jobs.set(true);
     let argv = ["CONFIG", "SET", "aof-disable-auto-gc", "no"].map(|word| word.as_bytes().to_vec());
     node.send("b", &encode(&argv));
@@ -827,7 +827,7 @@ fn deleting_history_files_blocks_only_the_calling_client() {
     node.host.holds_jobs.set(false);
     node.turn();
     assert_eq!(node.read("b").as_deref(), Some("OK"));
-    assert_eq!(node.host.disk.names().len(), 3);
+    assert_eq!(node.host.disk.names().len(), 4);
     assert!(!text_of(&node.host.disk, MANIFEST).contains("type h"));
 }
 
@@ -1194,7 +1194,12 @@ fn the_aof_directory_may_be_on_another_file_system() {
     assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");
     node.advance_ms(100);
     let before = digest(&mut node);
-    let names = ["appendonly.aof.2.base.rdb", "appendonly.aof.2.incr.aof", "appendonly.aof.manifest"];
+    let names = [
+        ".appendonly.aof.dump.rdb.lineage",
+        "appendonly.aof.2.base.rdb",
+        "appendonly.aof.2.incr.aof",
+        "appendonly.aof.manifest",
+    ];
     assert_eq!(node.host.disk.names(), names.map(|name| format!("appendonlydir/{name}")));
     assert_eq!(digest(&mut found_on(node.host.disk.after_kill(), &[YES, DEBUG])), before);
 }

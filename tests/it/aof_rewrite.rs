@@ -111,7 +111,7 @@ fn an_unwritable_manifest_fails_only_the_rewrite() {
         assert_eq!(node.ask("INCR n"), "(int) 2");
         assert_eq!(restart(node.host.disk.after_kill()).ask("GET n"), "2");
         let names = node.host.disk.names();
-        let data_files = names.iter().filter(|name| !name.ends_with("manifest"));
+        let data_files = names.iter().filter(|name| !name.ends_with("manifest") && !name.ends_with("lineage"));
         assert_eq!(data_files.count(), 2, "{names:?}");
     }
 }
@@ -146,7 +146,7 @@ fn a_rewrite_that_fills_the_disk_is_aborted_without_an_error_for_writers() {
             node.ask("CONFIG SET auto-aof-rewrite-min-size 1");
             node.advance_ms(1000);
             assert_eq!(node.node.server.persistence.aof.rewrites, 1);
-            assert_eq!(node.host.disk.names().len(), 3);
+            assert_eq!(node.host.disk.names().len(), 4);
             assert_eq!(restart(node.host.disk.after_kill()).ask("STRLEN k"), "(int) 6000");
         }
     }

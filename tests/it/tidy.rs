@@ -24,7 +24,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["event", "decoder", "pinned", "slot_migration", "task", "proxy"],
     &["sweep"],
     &["search", "timeseries"],
-    &["cache_purge", "epoch"],
+    &["cache_purge", "epoch", "lineage"],
     &["snapshot"],
     &["aof"],
     &["history"],

@@ -8,6 +8,7 @@ mod cluster;
 mod cluster_tool;
 mod connections;
 mod copies;
+mod data_files;
 mod deploy;
 mod dev_scripts;
 mod exposure;

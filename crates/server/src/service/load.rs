@@ -33,6 +33,7 @@ use crate::time_share;
 
 use super::aof;
 use super::aof::{backup, rewrite};
+use super::lineage;
 use super::propagation_error::{self, Origin};
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
@@ -431,11 +432,9 @@ pub fn open_sync_replication(server: &mut Server) {
 fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
     if server.config.appendonly {
         upgrade_old_file(&mut server.persistence.aof, &*server.host).map_err(LoadError::Io)?;
-        // If there is a manifest, its files hold the whole dataset. The directory alone proves nothing: the first
-        // startup may have been interrupted.
-        if !server.persistence.aof.manifest.is_empty() {
-            return begin_aof(server);
-        }
+    }
+    if lineage::choose(&mut PersistenceContext::of(server))? == LoadedFrom::Aof {
+        return begin_aof(server);
     }
     let path = rdb_path(&server.config);
     begin_rdb(server, &path, OnExisting::Refuse)
@@ -468,6 +467,8 @@ pub fn work(server: &mut Server) {
     state.loading.set_key_delay(server.config.key_load_delay.into());
     let end = slice(server, time_share::slice_us(server, SLICE_US));
     if from == LoadedFrom::Master {
+        // A full sync replaces the dataset without counting its keys as changes.
+        server.persistence.aof.lineage.unchanged_at = None;
         if let Some(end) = end {
             full_sync::loaded(server, end);
         }
@@ -518,16 +519,20 @@ fn wait_for_pages(server: &mut Server) {
 
 /// Completes startup after loading: opens the AOF if it is enabled, and starts serving clients.
 fn finish_start(server: &mut Server, from: LoadedFrom) {
+    // Loading may have counted changes.
+    if let Some(unchanged_at) = &mut server.persistence.aof.lineage.unchanged_at {
+        *unchanged_at = server.keyspace.dirty;
+    }
     server.persistence.has_started = true;
     if let Some(sync) = &mut server.sync_replication {
         sync.wake();
     }
     if server.config.appendonly && server.persistence.aof.state == AofState::Off {
         let opened = match from {
-            LoadedFrom::Aof => aof::open_at_start(server).map_err(|error| reason(&error)),
+            LoadedFrom::Aof => aof::open_at_start(server, from).map_err(|error| reason(&error)),
             // The append-only file is new, or was turned on while loading: the loaded keys are not in it yet.
             LoadedFrom::Rdb if adopt_rdb_file(&mut PersistenceContext::of(server)) => {
-                aof::open_at_start(server).map_err(|error| reason(&error))
+                aof::open_at_start(server, from).map_err(|error| reason(&error))
             }
             LoadedFrom::Rdb | LoadedFrom::Master => rewrite::turn_on(server),
         };

@@ -15,6 +15,7 @@ mod epoch;
 pub mod event;
 mod history;
 pub mod last_run;
+mod lineage;
 pub mod load;
 pub mod memory;
 mod persistence_context;

@@ -48,7 +48,7 @@ use crate::service::PersistenceContext;
 use crate::storage::module::Fidelity;
 
 use super::event::Event;
-use super::{epoch, progress, workers};
+use super::{epoch, lineage, progress, workers};
 
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
@@ -236,6 +236,7 @@ fn rdb_sink(
     let disk = cx.host.disk();
     let yield_cpu = cx.host.breathe();
     let mut file: Box<dyn ByteSink> = Box::new(FileSink::new(disk.clone(), &temp, &path, incremental, yield_cpu));
+    file = lineage::record_save(cx, file);
     if let Some(claim) = deferred_claim {
         file = claim.guard(file, disk);
     }

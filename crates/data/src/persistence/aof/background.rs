@@ -21,6 +21,8 @@ use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
 use crate::persistence::call_count::CallCount;
 
+use super::lineage;
+
 /// A manifest that replaces the current one.
 #[derive(Clone, Debug)]
 pub struct NewManifest {
@@ -69,6 +71,8 @@ pub struct Commit {
     /// The manifest to install after `removals` are removed, which no longer lists them. None if the obsolete files are
     /// kept.
     pub cleaned: Option<NewManifest>,
+    /// Set if the rewrite begins a new AOF, whose relation to the RDB file must be recorded.
+    pub lineage: Option<lineage::Files>,
 }
 
 /// A request to hard-link files into a backup directory.
@@ -434,6 +438,10 @@ impl BackgroundJob {
             return Err(error);
         }
         self.shared.calls.advance();
+        if let Some(files) = &commit.lineage {
+            files.record_new_aof(&*self.disk);
+            self.shared.calls.advance();
+        }
         self.remove(&self.unconfirmed);
         self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
@@ -638,6 +646,7 @@ mod tests {
             manifest: manifest("with history"),
             removals: vec!["base".into(), "incr".into()],
             cleaned: Some(manifest("without")),
+            lineage: None,
         })));
         background.send(Order::Remove(vec!["absent".into()]));
         let file = disk.create(Path::new("incr.2")).unwrap();
@@ -669,6 +678,7 @@ mod tests {
             manifest: manifest("with history"),
             removals: vec!["base".into()],
             cleaned: Some(manifest("without")),
+            lineage: None,
         })));
         job.run(Wait::Never);
         // The old files have been removed, so no manifest may list them as current again.

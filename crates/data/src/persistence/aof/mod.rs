@@ -9,6 +9,7 @@
 pub mod background;
 pub mod check;
 pub mod checksum;
+pub mod lineage;
 pub mod loader;
 pub mod manifest;
 pub mod position;
@@ -22,6 +23,7 @@ use crate::base::time::MonoTime;
 
 use background::{Background, NewManifest, Order};
 use checksum::SharedChecksum;
+use lineage::Lineage;
 use manifest::{Manifest, Names};
 use writer::Writer;
 
@@ -129,6 +131,8 @@ pub struct Aof {
     pub names: Names,
     /// The list of the AOF's files.
     pub manifest: Manifest,
+    /// How the dataset relates to those files while they are not being written.
+    pub lineage: Lineage,
     /// The file that is being written.
     pub writer: Option<Writer>,
     /// Executes slow disk operations.
@@ -198,6 +202,7 @@ impl Default for Aof {
             state: AofState::Off,
             names: Names::default(),
             manifest: Manifest::default(),
+            lineage: Lineage::default(),
             writer: None,
             background: None,
             trust: Trust::Good,

@@ -46,12 +46,14 @@ use crate::keyspace::SnapshotSize;
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Background, Order, sync_names};
 use crate::persistence::aof::checksum::SharedChecksum;
+use crate::persistence::aof::lineage::Lineage;
 use crate::persistence::aof::manifest::{Manifest, Names};
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
+use crate::persistence::state::LoadedFrom;
 use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
@@ -59,7 +61,7 @@ use crate::server::memory::BUDGET_MIN;
 use crate::server::{Propagation, Server};
 use crate::service::PersistenceContext;
 
-use super::{epoch, snapshot};
+use super::{epoch, lineage, snapshot};
 use crate::dispatch::unsynced;
 
 /// Recomputes whether writes are propagated and whether replies are held, after a change of the AOF's state.
@@ -114,11 +116,11 @@ pub(super) fn start_background(persistence: &mut Persistence, host: &mut dyn Hos
     Ok(())
 }
 
-/// Opens the loaded AOF for appending, or creates its first files.
+/// Opens the loaded AOF for appending, or creates its first files. `from` is the source of the dataset.
 ///
 /// # Errors
 /// If the files cannot be written.
-pub fn open_at_start(server: &mut Server) -> io::Result<()> {
+pub fn open_at_start(server: &mut Server, from: LoadedFrom) -> io::Result<()> {
     prepare(&mut PersistenceContext::of(server))?;
     let disk = server.host.disk();
     let mut manifest = std::mem::take(&mut server.persistence.aof.manifest);
@@ -139,12 +141,16 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
         let new_manifest = server.persistence.aof.new_manifest(&manifest, |path| disk.absolute(path));
         new_manifest.persist(&*disk)?;
     }
+    if loaded_manifest.is_empty() || from == LoadedFrom::Rdb {
+        lineage::files(&PersistenceContext::of(server), &manifest).record_new_aof(&*disk);
+    }
     // The writer knows the size of the last incremental file. The other files no longer change.
     let closed_count = manifest.incremental.len().saturating_sub(1);
     let closed_files = manifest.base.iter().chain(&manifest.incremental[..closed_count]);
     let other_bytes = closed_files.filter_map(|file| disk.size(&names.path(&file.name)).ok()).sum();
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
+    aof.lineage = Lineage::AHEAD;
     // If the loaded file ends with a replication position, the writer must revoke or replace it before it appends
     // commands.
     if aof.tells_position {
@@ -676,6 +682,7 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
         }
         (AofState::On | AofState::WaitRewrite, false) => {
             backup::fail(server, "appendonly is stopped");
+            lineage::forget_if_volatile(&mut PersistenceContext::of(server));
             Ok(turn_off(server))
         }
         _ => Ok(None),
@@ -716,6 +723,9 @@ pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     rewrite::cancel(&mut PersistenceContext::of(server));
     request_end_offset(&mut PersistenceContext::of(server));
     let aof = &mut server.persistence.aof;
+    if is_healthy(aof) {
+        aof.lineage = Lineage::equal_at(server.keyspace.dirty);
+    }
     if aof.writer.is_some() {
         aof.writer = None;
         log::notice("The append only file is closed");

@@ -34,6 +34,7 @@ use crate::config::{AppendFsync, Config};
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
+use crate::persistence::aof::lineage::Lineage;
 use crate::persistence::aof::rewrite::CommandSink;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::aof::{Aof, AofState, Committing, Rewrite, Trust};
@@ -49,7 +50,7 @@ use crate::service::workers;
 use super::backup;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::{self, Waiting};
-use crate::service::{PersistenceContext, aof};
+use crate::service::{PersistenceContext, aof, lineage};
 
 /// The delay between attempts to enable the AOF, or to replace untrusted files. Each attempt writes the whole dataset,
 /// so the delay doubles after each failure, up to `RETRY_DOUBLINGS_MAX` times.
@@ -306,6 +307,9 @@ pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: Sn
 fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
     let disk = cx.host.disk();
     let keeps_history = cx.config.aof_disable_auto_gc;
+    // An AOF that exists only for a backup needs no record.
+    let begins_aof = rewrite.incremental_is_temp && cx.config.appendonly;
+    let lineage = begins_aof.then(|| lineage::files(cx, &cx.persistence.aof.manifest));
     let aof = &mut cx.persistence.aof;
     let absolute = |name: &[u8]| disk.absolute(&aof.names.path(name));
     let mut manifest = aof.manifest.clone();
@@ -342,7 +346,7 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
         Some(aof.new_manifest(&manifest, |path| disk.absolute(path)))
     };
     aof.committing = Some(Committing { rewrite, manifest, base_bytes, is_unwanted: false });
-    let commit = Box::new(Commit { renames, manifest: new_manifest, removals, cleaned });
+    let commit = Box::new(Commit { renames, manifest: new_manifest, removals, cleaned, lineage });
     let Some(background) = &mut aof.background else { return };
     match successor_file {
         Some(file) => background.commit_with_successor(commit, file),
@@ -369,6 +373,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
+    aof.lineage = Lineage::AHEAD;
     // The base is now the only file besides the open one.
     aof.other_bytes = base_bytes;
     aof.last_rewrite_ok = true;
