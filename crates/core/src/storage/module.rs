@@ -59,6 +59,9 @@ impl Clone for Box<dyn ModuleValue> {
     }
 }
 
+/// Passes the chunks of a long string to a visitor. Every call yields the same chunks.
+pub type Chunks<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]));
+
 /// Receives the fields of a module value during serialization.
 pub trait FieldWriter {
     /// An unsigned integer.
@@ -72,6 +75,13 @@ pub trait FieldWriter {
 
     /// Writes a string without attempting to compress it.
     fn incompressible(&mut self, bytes: &[u8]);
+
+    /// Writes a string that is generated in chunks. A writer that streams its output never holds the whole string.
+    fn chunked(&mut self, chunks: Chunks<'_>) {
+        let mut bytes = Vec::new();
+        chunks(&mut |chunk| bytes.extend_from_slice(chunk));
+        self.string(&bytes);
+    }
 
     /// Writes a string of any size, which is streamed and freed one extent at a time.
     fn paged(&mut self, bytes: PagedBytes);

@@ -2,6 +2,9 @@
 
 use super::{Budget, Error, Kind, Number, Value};
 
+/// The size from which `Value::text_chunks` passes its text on.
+pub(super) const CHUNK_BYTES: usize = 128 << 10;
+
 /// The whitespace options of JSON.GET. The default is compact text.
 #[derive(Clone, Copy, Default)]
 pub struct Style<'a> {
@@ -31,6 +34,13 @@ impl Value<'_> {
         let mut formatter = Formatter::new(Style::default(), &Budget::UNLIMITED);
         formatter.value(self);
         formatter.out
+    }
+
+    /// Passes the text of `to_text` to `visit` in chunks, none of which is empty.
+    pub(super) fn text_chunks(self, visit: &mut dyn FnMut(&[u8])) {
+        let mut formatter = Formatter::new(Style::default(), &Budget::UNLIMITED);
+        formatter.chunked(self, visit);
+        visit(&formatter.out);
     }
 }
 
@@ -102,6 +112,38 @@ impl<'a> Formatter<'a> {
                 }
                 self.close(kind);
             }
+        }
+    }
+
+    /// Like `nested`, but drains the buffer into `visit` whenever it holds a chunk.
+    fn chunked(&mut self, value: Value<'_>, visit: &mut dyn FnMut(&[u8])) {
+        match value {
+            Value::String(bytes) if bytes.len() > CHUNK_BYTES => {
+                self.out.push(b'"');
+                for part in bytes.chunks(CHUNK_BYTES) {
+                    write_escaped(&mut self.out, part);
+                    self.drain_chunk(visit);
+                }
+                self.out.push(b'"');
+            }
+            Value::Array(container) | Value::Object(container) => {
+                let kind = container.kind();
+                self.open(kind);
+                for (name, value) in container.items() {
+                    self.item(kind, name);
+                    self.chunked(value, visit);
+                    self.drain_chunk(visit);
+                }
+                self.close(kind);
+            }
+            _ => self.nested(value),
+        }
+    }
+
+    fn drain_chunk(&mut self, visit: &mut dyn FnMut(&[u8])) {
+        if self.out.len() >= CHUNK_BYTES {
+            visit(&self.out);
+            self.out.clear();
         }
     }
 

@@ -86,7 +86,11 @@ impl ModuleValue for Document {
     }
 
     fn save(&self, out: &mut dyn FieldWriter) {
-        out.string(&self.value().to_text());
+        if self.size() > format::CHUNK_BYTES {
+            out.chunked(&|visit| self.value().text_chunks(visit));
+        } else {
+            out.string(&self.value().to_text());
+        }
         out.end_element();
     }
 }

@@ -11,7 +11,7 @@ use crate::base::{crc, lzf};
 use crate::prelude::*;
 use crate::storage::array::Item;
 use crate::storage::listpack::{self, Element};
-use crate::storage::module::{Fidelity, ModuleValue};
+use crate::storage::module::{Chunks, Fidelity, ModuleValue};
 use crate::storage::quicklist::NodeRef;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{Encoding, EntryCopy, EntryRef, Object, Type, Value};
@@ -52,6 +52,11 @@ pub trait Out {
     /// Flushes the buffer if it is large.
     fn spill(&mut self);
 
+    /// Whether `spill` ever flushes. If not, writing a value in parts saves no memory.
+    fn can_spill(&self) -> bool {
+        true
+    }
+
     /// Appends bytes of any length.
     #[inline]
     fn raw(&mut self, bytes: &[u8]) {
@@ -74,9 +79,6 @@ pub(super) fn compress_to(out: &mut Vec<u8>, lzf: &mut lzf::Compressor, bytes: &
     out.extend_from_slice(packed);
     true
 }
-
-/// Passes the chunks of a long string to a visitor.
-type Chunks<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]));
 
 /// Like `compress_to`, without buffering the string. The compressed length must be written first, so the string is
 /// compressed twice.
@@ -105,6 +107,10 @@ impl Out for Vec<u8> {
     }
 
     fn spill(&mut self) {}
+
+    fn can_spill(&self) -> bool {
+        false
+    }
 
     fn compressed(&mut self, bytes: &[u8]) -> bool {
         /// Up to this length, clearing the table of a new compressor takes a notable part of the time.

@@ -2,7 +2,7 @@
 
 use crate::base::lzf;
 use crate::prelude::*;
-use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue, TOO_LARGE};
+use crate::storage::module::{Chunks, Fidelity, FieldReader, FieldWriter, ModuleValue, TOO_LARGE};
 use crate::storage::paged::PagedBytes;
 use crate::storage::{EntryRef, Type};
 use crate::types::module::{self, ModuleType};
@@ -149,6 +149,11 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
         string(self.out, bytes, Compression::None);
     }
 
+    fn chunked(&mut self, chunks: Chunks<'_>) {
+        length(self.out, STRING);
+        write_chunks(self.out, chunks, self.compression);
+    }
+
     fn paged(&mut self, bytes: PagedBytes) {
         let mut head = vec![0; bytes.len().min(CONTIGUOUS_BYTES_MAX)];
         bytes.read(0, &mut head);
@@ -173,6 +178,48 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
     fn end_element(&mut self) {
         self.out.spill();
     }
+}
+
+/// Writes one string of unknown length. Its lengths must be written first, so the chunks are generated twice.
+fn write_chunks(out: &mut impl Out, chunks: Chunks<'_>, compression: Compression) {
+    let may_compress = compression == Compression::Lzf;
+    let mut compressor = lzf::Compressor::default();
+    let mut len = 0;
+    let mut packed_len = 0;
+    // An output that holds the whole value anyway is spared the second pass.
+    let mut kept = (!out.can_spill()).then(Vec::new);
+    chunks(&mut |chunk| {
+        len += chunk.len();
+        if may_compress {
+            let packed = compressor.compress_chunk(chunk);
+            packed_len += packed.len();
+            if let Some(kept) = &mut kept {
+                kept.extend_from_slice(packed);
+            }
+        }
+        out.count_compressed(chunk.len());
+        out.spill();
+    });
+    // Redis cannot decompress a string of 4 GiB or more.
+    let is_compressed = may_compress && packed_len < len && u32::try_from(len).is_ok();
+    if is_compressed {
+        out.buffer().push(0xc3);
+        length(out, packed_len as u64);
+    }
+    length(out, len as u64);
+    if is_compressed && let Some(kept) = kept {
+        out.raw(&kept);
+        return;
+    }
+    chunks(&mut |chunk| {
+        if is_compressed {
+            out.buffer().extend_from_slice(compressor.compress_chunk(chunk));
+            out.count_compressed(chunk.len());
+        } else {
+            out.buffer().extend_from_slice(chunk);
+        }
+        out.spill();
+    });
 }
 
 /// Writes one LZF string as a sequence of compressed chunks. The compressed length must be written first, so the data

@@ -168,6 +168,10 @@ impl Out for Encoded {
 
     fn spill(&mut self) {}
 
+    fn can_spill(&self) -> bool {
+        false
+    }
+
     fn compressed(&mut self, bytes: &[u8]) -> bool {
         encode::compress_to(&mut self.bytes, &mut self.lzf, bytes)
     }
