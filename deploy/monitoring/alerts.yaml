@@ -42,7 +42,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} cannot write its data files"
-          description: It may refuse writes. Check free disk space and the log.
+          description: It may refuse writes. Check free disk space, the memory limit and the log.
       - alert: RussetStateFileFailing
         expr: russet_state_file_last_write_status == 0
         for: 1m

@@ -11,6 +11,8 @@ mod overload;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod reply_spill;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
+mod saves;
+#[cfg(all(target_os = "linux", not(russet_portable)))]
 mod squeezes;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod waste;

@@ -152,6 +152,8 @@ pub struct Persistence {
     pub is_ahead: bool,
     /// When a save that was aborted for lack of memory may begin again.
     pub saves_resume_at: MonoTime,
+    /// Saves that were aborted for lack of memory since the last success.
+    pub consecutive_postponements: u64,
     /// The keyspace's change counter as of the last save.
     pub dirty_saved: u64,
     /// When the last successful save ended (or the server started), in Unix seconds, as reported to clients.
@@ -196,6 +198,7 @@ impl Persistence {
             copies_max: 0,
             is_ahead: false,
             saves_resume_at: MonoTime(0),
+            consecutive_postponements: 0,
             dirty_saved: 0,
             last_save: now.unix().seconds(),
             last_save_at: now.mono,
@@ -208,6 +211,12 @@ impl Persistence {
             saves_begun: 0,
             temp_file: None,
         }
+    }
+
+    /// Whether the status of background saves is `err`. Unlike a failure, repeated postponements refuse no writes.
+    pub fn reports_failed_save(&self) -> bool {
+        const POSTPONEMENTS_REPORTED: u64 = 3;
+        !self.last_bgsave_ok || self.consecutive_postponements >= POSTPONEMENTS_REPORTED
     }
 
     /// Whether writes to the RDB file or the AOF are failing.

@@ -543,6 +543,7 @@ pub(super) fn abort_for_memory(cx: &mut PersistenceContext<'_>) -> Option<Event>
     log::warning(&format!("Background saving postponed: {WHY}"));
     cancel(cx.persistence, cx.keyspace);
     cx.persistence.rdb_waits = true;
+    cx.persistence.consecutive_postponements += 1;
     cx.persistence.saves_resume_at = cx.now.mono.plus_us(RESUME_US);
     None
 }
@@ -624,6 +625,7 @@ fn note_success(persistence: &mut Persistence, now: Now, dirty: u64) {
     persistence.last_save_at = now.mono;
     persistence.saves += 1;
     persistence.consecutive_failures = 0;
+    persistence.consecutive_postponements = 0;
     persistence.last_bgsave_ok = true;
 }
 

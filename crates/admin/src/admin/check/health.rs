@@ -49,7 +49,7 @@ impl Checker<'_> {
         self.sync_replication(node, impact);
         let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
         if let Some(field) = statuses.into_iter().find(|field| info.text(field) == "err") {
-            let remedy = "Read its log; check the free space and permissions of its directory.";
+            let remedy = "Read its log; check its memory limit, and the free space and permissions of its directory.";
             self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
         }
         self.state_files(&address.to_string(), info);

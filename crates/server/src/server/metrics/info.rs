@@ -520,7 +520,7 @@ fn write_persistence(server: &Server, out: &mut String) {
         "rdb_changes_since_last_save": server.keyspace.dirty - persistence.dirty_saved;
         "rdb_bgsave_in_progress": u8::from(persistence.is_saving() || persistence.is_running(Purpose::Replicas));
         "rdb_last_save_time": persistence.last_save;
-        "rdb_last_bgsave_status": if persistence.last_bgsave_ok { "ok" } else { "err" };
+        "rdb_last_bgsave_status": if persistence.reports_failed_save() { "err" } else { "ok" };
         "rdb_last_bgsave_time_sec": persistence.last_bgsave_seconds;
         "rdb_current_bgsave_time_sec": seconds;
         "rdb_save_points": server.config.save.0.len();
