@@ -1,9 +1,11 @@
-//! Failovers while every node's own disk is full. Each disk is a tmpfs, which also holds the node's log.
+//! Failovers while every node's own disk is full. Each disk is a tmpfs or a loop device, and also holds the node's log.
+//! The tests of files that are mount points use the same mount namespaces.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
@@ -23,6 +25,8 @@ const SENTINELS: Range<u16> = 4..7;
 const SYNC_REPLICATION: &str = "sync-replication yes; sync-replication-timeout 20000";
 /// The size of a small state file's complete reserve on a tmpfs.
 const RESERVE_BYTES: u64 = 128 << 10;
+/// The same on a disk.
+const VOLUME_RESERVE_BYTES: u64 = (1 << 20) + (64 << 10);
 
 #[derive(Clone, Copy)]
 enum Shortage {
@@ -30,10 +34,12 @@ enum Shortage {
     Inodes,
 }
 
-/// A tmpfs in a private mount namespace. It disappears with its last process.
+/// A file system in a private mount namespace. It disappears with its last process.
 struct SmallDisk {
     /// Keeps the namespace alive until its standard input closes.
     holder: Child,
+    /// Is it a loop device? Root has mounted it then, and the node runs as another user.
+    is_volume: bool,
 }
 
 /// Nodes with a small disk each. The index of a disk is its node's number.
@@ -146,6 +152,134 @@ fn a_sentinel_reports_a_lost_reserve_and_a_failed_write_until_it_has_space() {
     lose_reserves(&site, 1, "SENTINEL FLUSHCONFIG", "sentinel 127.0.0.1:@1");
 }
 
+/// Root's filler takes the blocks that ext4 keeps for root, so no block that the node releases comes back.
+#[test]
+fn nodes_conf_keeps_growing_on_a_full_ext4_volume() {
+    grow_nodes_conf("ext4", "32M");
+}
+
+#[test]
+fn nodes_conf_keeps_growing_on_a_full_xfs_volume() {
+    grow_nodes_conf("xfs", "300M");
+}
+
+fn grow_nodes_conf(file_system: &str, size: &str) {
+    let Some(mut site) = Site::on_volume(file_system, size) else { return };
+    site.start(0, "cluster-enabled yes; http-port @11", &[]);
+    site.disk(0).await_volume_reserves();
+    site.lab.call::<()>(0, "CLUSTER SAVECONFIG");
+    let reserved_bytes = site.disk(0).reserved_bytes();
+    assert_eq!(reserved_bytes, 2 * VOLUME_RESERVE_BYTES, "no spare is used while the disk has space");
+
+    for round in 0..10 {
+        site.fill(Shortage::Blocks);
+        let slots: Vec<String> = (0..500).map(|index| (round * 1000 + index * 2).to_string()).collect();
+        site.lab.call::<()>(0, &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
+        site.lab.call::<()>(0, "CLUSTER SAVECONFIG");
+        assert!(site.disk(0).read("nodes.conf").contains(&slots.join(" ")));
+    }
+    site.fill(Shortage::Blocks);
+    site.lab.call::<()>(0, "CLUSTER FLUSHSLOTS");
+    site.lab.call::<()>(0, "CLUSTER ADDSLOTSRANGE 0 99");
+    site.lab.call::<()>(0, "CLUSTER SAVECONFIG");
+    let stored = site.disk(0).read("nodes.conf");
+    assert!(stored.ends_with("\n\n"), "a shorter version is padded");
+    site.await_status(0, "state_file_last_write_status", "ok");
+    site.disk(0).await_volume_reserves();
+
+    let id: String = site.lab.call(0, "CLUSTER MYID");
+    let references = ["RUSSET_TEST_REDIS_7", "RUSSET_TEST_REDIS_8_10"].map(environment::reference_server);
+    for (node, program) in (1..).zip(references.iter().flatten().map(String::as_str).chain([RUSSET])) {
+        let dir = site.lab.dir.join(node.to_string());
+        fs::create_dir(&dir).expect("a directory");
+        fs::write(dir.join("nodes.conf"), &stored).expect("a copy");
+        site.lab.start(node, program, "");
+        assert_eq!(wait_for(TIMEOUT, || site.try_call(node, "CLUSTER MYID")), id);
+        assert!(site.lab.call::<String>(node, "CLUSTER NODES").contains(" 0-99"));
+    }
+
+    fs::remove_file(site.disk(0).dir().join("filler")).expect("the filler");
+    site.await_status(0, "state_file_reserve_status", "ok");
+}
+
+#[test]
+fn reserves_that_ext4_does_not_give_back_are_reported() {
+    let Some(mut site) = Site::on_volume("ext4", "32M") else { return };
+    site.start(0, "cluster-enabled yes; http-port @11", &[]);
+    let disk = site.disk(0);
+    disk.await_volume_reserves();
+    wait_until("the write fails", || {
+        for spare in [".nodes.conf.1.reserve", ".nodes.conf.2.reserve"] {
+            // The node may not have recreated it.
+            let _ = fs::remove_file(disk.dir().join(spare));
+        }
+        site.fill(Shortage::Blocks);
+        site.try_call(0, "CLUSTER SAVECONFIG").is_err()
+    });
+    site.await_status(0, "state_file_last_write_status", "err");
+    site.await_status(0, "state_file_reserve_status", "err");
+
+    fs::remove_file(disk.dir().join("filler")).expect("the filler");
+    site.await_status(0, "state_file_last_write_status", "ok");
+    site.await_status(0, "state_file_reserve_status", "ok");
+}
+
+#[test]
+fn a_sentinel_whose_file_is_a_mount_point_remembers_a_failover() {
+    let Some(mut site) = Site::new(3) else { return };
+    site.start(0, "", &[]);
+    site.start(1, "replicaof 127.0.0.1 @0", &[]);
+    site.await_field(1, "master_link_status", "up");
+    site.disk(2).mount_file("node.conf");
+    site.start_sentinel(2, "");
+    wait_for(TIMEOUT, || site.try_call(2, "SENTINEL FAILOVER cache"));
+    let address = format!("address=127.0.0.1:{},", site.lab.port(1));
+    wait_until("the sentinel has switched", || site.field(2, "master0").contains(&address));
+    let line = format!("sentinel monitor cache 127.0.0.1 {} ", site.lab.port(1));
+    assert!(site.disk(2).read("node.conf.source").contains(&line));
+    site.lab.restart(2..3);
+    wait_until("the sentinel names the new master", || site.field(2, "master0").contains(&address));
+}
+
+#[test]
+fn only_a_mount_point_is_overwritten_by_config_rewrite_and_acl_save() {
+    for is_mounted in [true, false] {
+        let Some(mut site) = Site::new(1) else { return };
+        let dir = site.disk(0).dir();
+        for name in ["node.conf", "users.acl"] {
+            fs::write(dir.join(name), "").expect("a file");
+            fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o644)).expect("a mode");
+            if is_mounted {
+                site.disk(0).mount_file(name);
+            }
+        }
+        site.start(0, "aclfile users.acl", &[]);
+        let long = "x".repeat(100);
+        let cases = [
+            ("node.conf", "CONFIG REWRITE", format!("CONFIG SET masterauth {long}"), "CONFIG SET masterauth short"),
+            ("users.acl", "ACL SAVE", format!("ACL SETUSER app >secret ~{long}"), "ACL SETUSER app resetkeys ~short"),
+        ];
+        for (name, save, grow, shrink) in cases {
+            let metadata = || fs::metadata(dir.join(name)).expect(name);
+            let inode = metadata().ino();
+            site.lab.call::<()>(0, &grow);
+            site.lab.call::<()>(0, save);
+            assert!(site.disk(0).read(name).contains(&long));
+            assert_eq!(metadata().ino() == inode, is_mounted);
+            assert_eq!(metadata().mode() & 0o777, 0o640);
+            let long_len = metadata().len();
+            site.lab.call::<()>(0, shrink);
+            site.lab.call::<()>(0, save);
+            assert!(!site.disk(0).read(name).contains("xxx"));
+            assert_eq!(metadata().len() == long_len, is_mounted);
+        }
+        site.lab.restart(0..1);
+        site.await_field(0, "loading", "0");
+        assert_eq!(site.lab.call::<Vec<String>>(0, "CONFIG GET masterauth"), ["masterauth", "short"]);
+        assert!(site.lab.call::<Vec<String>>(0, "ACL LIST").concat().contains("~short"));
+    }
+}
+
 /// `save` makes the node write a state file. The check calls the node `name`.
 fn lose_reserves(site: &Site, node: u16, save: &str, name: &str) {
     let name = site.lab.words(name).join(" ");
@@ -188,6 +322,14 @@ impl Site {
             (0..node_count).map(|node| SmallDisk::mount(lab.dir.join(node.to_string()))).collect();
         let disks = disks.inspect_err(|why| environment::skip(&format!("cannot mount a tmpfs: {why}"))).ok()?;
         Some(Site { lab, disks })
+    }
+
+    /// One node on a loop device. None if this machine has none, or the test does not run as root.
+    fn on_volume(file_system: &str, size: &str) -> Option<Site> {
+        let lab = Lab::new();
+        let disk = SmallDisk::mount_volume(lab.dir.join("0"), file_system, size);
+        let disk = disk.inspect_err(|why| environment::skip(&format!("cannot mount {file_system}: {why}"))).ok()?;
+        Some(Site { lab, disks: vec![disk] })
     }
 
     fn disk(&self, node: u16) -> &SmallDisk {
@@ -300,20 +442,48 @@ impl SmallDisk {
         fs::create_dir(&dir).expect("a mount point");
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", SCRIPT]).arg(dir);
+        let is_volume = false;
+        SmallDisk::hold(command, is_volume).ok_or_else(|| "unshare and nsenter need user namespaces".to_owned())
+    }
+
+    fn mount_volume(dir: PathBuf, file_system: &str, size: &str) -> Result<SmallDisk, String> {
+        const SCRIPT: &str = r#"truncate -s "$2" "$0.img" && "mkfs.$1" -q "$0.img" && mount -o loop "$0.img" "$0" &&
+            cd "$0" && chown 65534:65534 . && echo mounted && read line"#;
+        fs::create_dir(&dir).expect("a mount point");
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", SCRIPT]).arg(dir).args([file_system, size]);
+        let is_volume = true;
+        SmallDisk::hold(command, is_volume)
+            .ok_or_else(|| format!("it needs root, a loop device and mkfs.{file_system}"))
+    }
+
+    /// Starts the holder, and waits until it has mounted the disk.
+    fn hold(mut command: Command, is_volume: bool) -> Option<SmallDisk> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut disk = SmallDisk { holder: command.spawn().map_err(|error| format!("unshare: {error}"))? };
+        let mut disk = SmallDisk { holder: command.spawn().ok()?, is_volume };
         let mut line = String::new();
         BufReader::new(disk.holder.stdout.take().expect("a pipe")).read_line(&mut line).expect("a line or the end");
         let can_enter = line == "mounted\n" && disk.command("true").status().is_ok_and(|status| status.success());
-        if can_enter { Ok(disk) } else { Err("unshare and nsenter need user namespaces".to_owned()) }
+        can_enter.then_some(disk)
     }
 
     /// Runs a program with this disk as its working directory.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.holder.id().to_string(), "--user", "--mount", "--preserve-credentials"]);
-        command.args(["--wd", program]);
+        command.args(["--target", &self.holder.id().to_string(), "--mount", "--wd"]);
+        if self.is_volume {
+            command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]);
+        } else {
+            command.args(["--user", "--preserve-credentials"]);
+        }
+        command.arg(program);
         command
+    }
+
+    /// Mounts an empty, world-readable file on `name`, as a container runtime mounts a single file.
+    fn mount_file(&self, name: &str) {
+        const SCRIPT: &str = r#"touch "$0" "$0.source" && chmod 644 "$0.source" && mount --bind "$0.source" "$0""#;
+        assert!(self.command("sh").args(["-c", SCRIPT, name]).status().expect("a shell").success());
     }
 
     /// The path of the disk for processes outside its namespace.
@@ -329,12 +499,23 @@ impl SmallDisk {
         wait_until(name, || fs::metadata(self.dir().join(name)).is_ok_and(|file| file.len() >= RESERVE_BYTES));
     }
 
+    fn await_volume_reserves(&self) {
+        for name in [".nodes.conf.reserve", ".nodes.conf.run.reserve"] {
+            let path = self.dir().join(name);
+            wait_until(name, || fs::metadata(&path).is_ok_and(|file| file.len() >= VOLUME_RESERVE_BYTES));
+        }
+    }
+
     fn fill(&self, shortage: Shortage) {
         let open = |name: &str| File::options().create(true).append(true).open(self.dir().join(name));
         let error = match shortage {
             Shortage::Blocks => {
                 let mut filler = open("filler").expect("a file");
-                std::iter::repeat_with(|| filler.write_all(&[1; 4096])).find_map(Result::err)
+                let mut append = || std::iter::repeat_with(|| filler.write_all(&[1; 4096])).find_map(Result::err);
+                append();
+                // A file system with delayed allocation frees what it has overestimated at the sync.
+                open("filler").and_then(|file| file.sync_all()).expect("a sync");
+                append()
             }
             Shortage::Inodes => (0..1000).find_map(|number| open(&format!("filler-{number}")).err()),
         };

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::host::Readers;
+
 /// An append-only file handle. Several threads may hold it, so that one can append while another syncs.
 pub trait DiskFile: Send + Sync {
     /// Appends bytes and returns how many were written, which may be fewer than given.
@@ -148,6 +150,24 @@ pub trait Disk: Send + Sync {
     /// If another process holds the lock. The error holds the `owner` text that the other process passed to `lock`.
     fn lock(&self, _path: &Path, _owner: &str) -> Result<Option<FileLock>, String> {
         Ok(None)
+    }
+
+    /// Allocates `bytes` of disk space to a spare for `replace_with_spare`, creating it if missing. Its length and
+    /// content stay as they are.
+    ///
+    /// # Errors
+    /// Any I/O error; `Unsupported` if the file system cannot allocate space in advance.
+    fn allocate_spare(&self, _spare: &Path, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Replaces a file atomically and durably, without needing or releasing disk space: overwrites `spare`, and
+    /// exchanges the two names. The content is padded with newlines to the length of the spare.
+    ///
+    /// # Errors
+    /// Any I/O error. The file is then whole, in its old or its new version.
+    fn replace_with_spare(&self, _path: &Path, _spare: &Path, _content: &[u8], _readers: Readers) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Bytes that can still be written to the file system of a directory, if that is known.

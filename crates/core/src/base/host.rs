@@ -71,10 +71,11 @@ pub trait Host {
         Some(self.read_file(Path::new(&format!("/proc/{id}/stat"))).is_ok())
     }
 
-    /// Atomically replaces a file's content: a crash leaves either the old or the new version.
+    /// Atomically replaces a file's content: a crash leaves either the old or the new version. A file that is a mount
+    /// point cannot be replaced, so it is overwritten instead, and padded with newlines to its old length.
     ///
     /// # Errors
-    /// Any I/O error; the old content is still there.
+    /// Any I/O error; the old content is still there, unless overwriting it has failed.
     fn replace_file(&mut self, path: &Path, content: &[u8], readers: Readers) -> io::Result<()>;
 
     /// Applies the values that the changed `directives` have in `config` to sockets, resource limits and process

@@ -15,6 +15,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, append_all, parent, reason};
+use crate::base::host::Readers;
 use crate::base::log;
 use crate::base::sha::hex;
 
@@ -181,7 +182,7 @@ impl RunFiles {
             disk.sync_dir(parent(&self.record))
         };
         let was_failing = reserve.has_failed_write();
-        let Err(error) = reserve.write(disk, text.len(), write) else { return };
+        let Err(error) = reserve.write(disk, text.as_bytes(), Readers::OwnerAndGroup, write) else { return };
         // Either file may be missing.
         let _ = disk.remove(&self.record);
         let _ = disk.remove(&temp);

@@ -1,8 +1,12 @@
 //! Disk space that is set aside for the small state files, without which no failover completes.
 //!
-//! Each state file has a *reserve*: a hidden file beside it, whose content means nothing. A write that finds the disk
-//! full shrinks the reserve, tries again, and takes the space back once it has replaced the old version. Another writer
-//! can take the released space first, so this is a second chance and no guarantee.
+//! Each state file has two *spares*: hidden files beside it with allocated space. A write that finds the disk full
+//! overwrites a spare, and exchanges it with the state file, so no space is released. One spare would not do: the first
+//! exchange leaves the former state file in its place, which has no space to grow.
+//!
+//! Where that fails, as on a file system that copies on write, the write uses the *reserve*: a third hidden file, whose
+//! content means nothing. It shrinks the reserve, tries again, and takes the space back once it has replaced the old
+//! version. Released space need not come back, so this is a second chance and no guarantee.
 //!
 //! Reserves outlive the process, because the disk may be full at the next start. Any size of a reserve is valid, and so
 //! is its absence, so a crash at any step is harmless.
@@ -16,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::disk::{Disk, append_all, parent, reason};
+use crate::base::host::Readers;
 use crate::base::log;
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
@@ -74,9 +79,10 @@ struct Shared {
 struct Entry {
     state_file: PathBuf,
     path: PathBuf,
+    spares: [PathBuf; 2],
     /// The size that the last renewal aimed for, without the margin.
     content_bytes: AtomicU64,
-    /// Did the last renewal fail?
+    /// Did the last renewal fail, or has released space been lost since?
     is_incomplete: AtomicBool,
     /// The error of the state file's last write.
     write_error: Mutex<Option<ErrorKind>>,
@@ -100,8 +106,9 @@ impl Reserves {
         let own = match entries.get(&kind) {
             Some(entry) if entry.state_file == state_file => entry.clone(),
             _ => {
-                let path = reserve_path(state_file);
-                let entry = Arc::new(Entry { state_file: state_file.to_owned(), path, ..Entry::default() });
+                let path = hidden_path(state_file, ".reserve");
+                let spares = [".1.reserve", ".2.reserve"].map(|suffix| hidden_path(state_file, suffix));
+                let entry = Arc::new(Entry { state_file: state_file.to_owned(), path, spares, ..Entry::default() });
                 entries.insert(kind, entry.clone());
                 self.0.is_due.store(true, Relaxed);
                 entry
@@ -110,12 +117,16 @@ impl Reserves {
         Reserve { own, all: self.clone() }
     }
 
-    /// Like `Reserve::write`, for a file that has no reserve of its own. A failure is not recorded.
+    /// Like `Reserve::write`, for a file that has no reserve or spares of its own. A failure is not recorded.
     ///
     /// # Errors
     /// The error of the last attempt.
     pub fn lend(&self, disk: &dyn Disk, len: usize, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        self.write_with_loans(None, disk, len, &mut attempt)
+        let result = attempt();
+        if !lacks_space(&result) {
+            return result;
+        }
+        self.retry_with_loans(None, disk, len, &mut attempt, result)
     }
 
     /// Has the last write of any state file failed?
@@ -154,17 +165,15 @@ impl Reserves {
         locked(&self.0.entries).values().cloned().collect()
     }
 
-    fn write_with_loans(
+    /// Repeats an attempt whose `result` was a lack of space.
+    fn retry_with_loans(
         &self,
         own: Option<&Arc<Entry>>,
         disk: &dyn Disk,
         len: usize,
         attempt: &mut dyn FnMut() -> io::Result<()>,
+        mut result: io::Result<()>,
     ) -> io::Result<()> {
-        let mut result = attempt();
-        if !lacks_space(&result) {
-            return result;
-        }
         // The other reserves follow the file's own. They may hold the last free space of the disk, which a new file or
         // one that has lost its reserve could otherwise never use.
         let mut lenders = self.entries();
@@ -183,9 +192,17 @@ impl Reserves {
             }
         }
         // Take the space back before anything is logged, because the log may be on the same disk.
+        let mut losses = Vec::new();
         for Loan { lender, size } in loans {
-            // The renewal repeats this, and reports a failure.
-            let _ = lender.extend(disk, size);
+            if let Err(error) = lender.extend(disk, size)
+                && error.kind() != ErrorKind::WouldBlock
+            {
+                losses.push((lender, error));
+            }
+        }
+        // No renewal would report these while a write waits for space.
+        for (lender, error) in losses {
+            lender.report(Err(error));
         }
         self.0.is_due.store(true, Relaxed);
         result
@@ -193,13 +210,28 @@ impl Reserves {
 }
 
 impl Reserve {
-    /// Calls `attempt`, which atomically replaces the state file with `len` bytes. While that fails for lack of space,
-    /// releases reserved space and calls it again.
+    /// Calls `attempt`, which atomically replaces the state file with `content`. If that fails for lack of space, uses a
+    /// spare, which may append newlines to the content. Failing that, releases reserved space and calls `attempt` again.
     ///
     /// # Errors
     /// The error of the last attempt.
-    pub fn write(&self, disk: &dyn Disk, len: usize, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        let result = self.all.write_with_loans(Some(&self.own), disk, len, &mut attempt);
+    pub fn write(
+        &self,
+        disk: &dyn Disk,
+        content: &[u8],
+        readers: Readers,
+        mut attempt: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let len = content.len();
+        let mut result = attempt();
+        if lacks_space(&result) {
+            result = if self.own.write_to_spare(disk, content, readers) {
+                Ok(())
+            } else {
+                self.all.retry_with_loans(Some(&self.own), disk, len, &mut attempt, result)
+            };
+            self.all.0.is_due.store(true, Relaxed);
+        }
         *locked(&self.own.write_error) = result.as_ref().err().map(io::Error::kind);
         self.own.has_new_failure.store(result.is_err(), Relaxed);
         let has_outgrown = content_bytes(len as u64) > self.own.content_bytes.load(Relaxed);
@@ -229,18 +261,7 @@ impl Renewal {
                 self.0.0.is_due.store(true, Relaxed);
                 continue;
             }
-            let was_incomplete = entry.is_incomplete.swap(result.is_err(), Relaxed);
-            let state_file = entry.state_file.display();
-            match result {
-                Err(error) if !was_incomplete => log::warning(&format!(
-                    "Cannot reserve disk space for {state_file} in {}: {}. A full disk can now prevent a failover. \
-                     Check the free space and the permissions of the directory.",
-                    entry.path.display(),
-                    reason(&error)
-                )),
-                Ok(()) if was_incomplete => log::notice(&format!("Disk space is reserved for {state_file} again")),
-                _ => {}
-            }
+            entry.report(result);
         }
     }
 }
@@ -254,6 +275,27 @@ impl Drop for Renewal {
 impl Entry {
     fn write_error(&self) -> Option<ErrorKind> {
         *locked(&self.write_error)
+    }
+
+    /// Records whether all space is reserved, and logs a change.
+    fn report(&self, result: io::Result<()>) {
+        let was_incomplete = self.is_incomplete.swap(result.is_err(), Relaxed);
+        let state_file = self.state_file.display();
+        match result {
+            Err(error) if !was_incomplete => log::warning(&format!(
+                "Cannot reserve disk space for {state_file} in {}: {}. A full disk can now prevent a failover. \
+                     Check the free space and the permissions of the directory.",
+                self.path.display(),
+                reason(&error)
+            )),
+            Ok(()) if was_incomplete => log::notice(&format!("Disk space is reserved for {state_file} again")),
+            _ => {}
+        }
+    }
+
+    /// Returns whether one of the spares has replaced the state file.
+    fn write_to_spare(&self, disk: &dyn Disk, content: &[u8], readers: Readers) -> bool {
+        self.spares.iter().any(|spare| disk.replace_with_spare(&self.state_file, spare, content, readers).is_ok())
     }
 
     /// Releases this reserve of `size` bytes in doubling steps, with an attempt after each. The first step is only as
@@ -295,11 +337,23 @@ impl Entry {
     fn renew(&self, disk: &dyn Disk) -> io::Result<()> {
         let content_bytes = content_bytes(disk.size(&self.state_file).unwrap_or(0));
         self.content_bytes.store(content_bytes, Relaxed);
+        let spares = self.allocate_spares(disk, content_bytes);
         let margin_bytes = if disk.is_in_memory(parent(&self.path)) { MARGIN_IN_MEMORY_BYTES } else { MARGIN_BYTES };
         let has_grown = self.extend(disk, content_bytes + margin_bytes)?;
         // A network file system may report a full disk or quota only at the fsync.
         if has_grown || self.is_incomplete.load(Relaxed) {
             disk.sync(&self.path)?;
+        }
+        spares
+    }
+
+    fn allocate_spares(&self, disk: &dyn Disk, bytes: u64) -> io::Result<()> {
+        for spare in &self.spares {
+            match disk.allocate_spare(spare, bytes) {
+                // The reserve alone protects the file on such a file system.
+                Err(error) if error.kind() == ErrorKind::Unsupported => break,
+                result => result?,
+            }
         }
         Ok(())
     }
@@ -332,20 +386,20 @@ impl Entry {
     }
 }
 
-/// The part of a reserve that is for the next version of a state file of `file_bytes`, which may be twice as large.
+/// The space for the next version of a state file of `file_bytes`, which may be twice as large.
 fn content_bytes(file_bytes: u64) -> u64 {
     (2 * file_bytes).max(1).next_multiple_of(UNIT_BYTES)
 }
 
-/// `.nodes.conf.reserve` for `nodes.conf`. A name that is hidden already gets no second dot.
-fn reserve_path(state_file: &Path) -> PathBuf {
+/// The file's name, with a dot before it and `suffix` after it. A name that is hidden already gets no second dot.
+fn hidden_path(state_file: &Path, suffix: &str) -> PathBuf {
     let name = state_file.file_name().unwrap_or_default();
     let mut hidden = OsString::new();
     if !name.as_encoded_bytes().starts_with(b".") {
         hidden.push(".");
     }
     hidden.push(name);
-    hidden.push(".reserve");
+    hidden.push(suffix);
     state_file.with_file_name(hidden)
 }
 

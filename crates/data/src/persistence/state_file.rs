@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use russet_core::internal::contain_panic;
 
 use crate::base::disk::{Disk, append_all, parent, reason};
-use crate::base::host::Host;
+use crate::base::host::{Host, Readers};
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -132,7 +132,7 @@ impl WriteJob {
     fn write(&self, request: &WriteRequest) -> io::Result<()> {
         let attempt = || contain_panic(|| self.replace(&request.text)).flatten();
         match &request.reserve {
-            Some(reserve) => reserve.write(&*self.disk, request.text.len(), attempt),
+            Some(reserve) => reserve.write(&*self.disk, request.text.as_bytes(), Readers::OwnerAndGroup, attempt),
             None => attempt(),
         }
     }

@@ -18,8 +18,12 @@ pub struct RealDisk;
 
 /// The mode of new files, before the umask applies.
 const FILE_MODE: u32 = 0o660;
+/// The mode of a file that has not yet taken the owner, group and mode of the file that it will replace.
+const PRIVATE_MODE: u32 = 0o600;
 /// The bits of a mode that apply to users other than the owner and the group.
 const OTHERS: u32 = 0o007;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 /// The most bytes that are read from a lock file to name its owner.
 const OWNER_BYTES_MAX: u64 = 64;
 /// How many times a lock file is reopened if its owner has removed it in the meantime.
@@ -215,6 +219,45 @@ impl Disk for RealDisk {
         Ok(None)
     }
 
+    fn allocate_spare(&self, spare: &Path, bytes: u64) -> io::Result<()> {
+        let _call = FileCall::begin();
+        let file = spare_options().create(true).open(spare)?;
+        // XFS needs free space even to confirm an allocation.
+        if file.metadata()?.blocks() * STAT_BLOCK_BYTES >= bytes {
+            return Ok(());
+        }
+        sys::allocate(&file, bytes)
+    }
+
+    fn replace_with_spare(&self, path: &Path, spare: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
+        let _call = FileCall::begin();
+        let file = spare_options().open(spare)?;
+        let metadata = file.metadata()?;
+        // Another user may have opened the spare, and could then read the new content.
+        if readers == Readers::OwnerAndGroup && metadata.mode() & OTHERS != 0 {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        // If the last exchange is not durable, a power failure would make this spare the file again.
+        self.sync_dir(parent(path))?;
+        file.write_all_at(&padded(content, metadata.len()), 0)?;
+        let old = fs::metadata(path).ok();
+        if let Some(old) = &old {
+            copy_permissions(&file, old, readers)?;
+        }
+        file.sync_all()?;
+        if old.is_some() {
+            sys::exchange(spare, path)?;
+        } else {
+            fs::rename(spare, path)?;
+        }
+        // The former file is the next spare, unless it is read-only, or has another name, as in a backup by hard links.
+        let former = spare_options().open(spare).and_then(|former| former.metadata());
+        if !former.is_ok_and(|former| former.nlink() == 1) {
+            let _ = fs::remove_file(spare);
+        }
+        self.sync_dir(parent(path))
+    }
+
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
         let _call = FileCall::begin();
         sys::free_bytes(dir)
@@ -247,8 +290,15 @@ pub(super) fn creating() -> OpenOptions {
     options
 }
 
-/// Atomically replaces a file's content. The file keeps its mode, as far as `readers` allows, and its owner and group,
-/// as far as this process may assign them.
+/// Options that open a spare for overwriting.
+fn spare_options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(PRIVATE_MODE).custom_flags(libc::O_NOFOLLOW);
+    options
+}
+
+/// Replaces a file's content, atomically unless the file is a mount point. The file keeps its permissions, within the
+/// limits of `copy_permissions`.
 pub(super) fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
     let temp = path.with_added_extension(format!("{}.tmp", std::process::id()));
     let write = || {
@@ -256,22 +306,66 @@ pub(super) fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io:
         // Whoever has opened a leftover file could read the new content. The same holds for a new file, so it stays
         // private until it has its final group.
         let _ = fs::remove_file(&temp);
-        let first_mode = if old.is_some() { 0o600 } else { FILE_MODE };
+        let first_mode = if old.is_some() { PRIVATE_MODE } else { FILE_MODE };
         let mut file = OpenOptions::new().write(true).create_new(true).mode(first_mode).open(&temp)?;
         if let Some(old) = old {
-            // Only root may assign another owner, and other users only a group of their own.
-            let _ = fchown(&file, None, Some(old.gid()));
-            let mode = if readers == Readers::OwnerAndGroup { old.mode() & !OTHERS } else { old.mode() };
-            file.set_permissions(Permissions::from_mode(mode))?;
-            let _ = fchown(&file, Some(old.uid()), None);
+            copy_permissions(&file, &old, readers)?;
         }
         file.write_all(content)?;
         file.sync_all()?;
-        fs::rename(&temp, path)?;
-        File::open(parent(path))?.sync_all()
+        drop(file);
+        match fs::rename(&temp, path) {
+            Ok(()) => File::open(parent(path))?.sync_all(),
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                fs::remove_file(&temp)?;
+                overwrite(path, content, readers)
+            }
+            Err(error) => Err(error),
+        }
     };
     // The temporary file may not exist. The caller gets the original error.
     write().inspect_err(|_| _ = fs::remove_file(&temp))
+}
+
+/// Overwrites a file with one write. Its space is allocated first and it is never truncated, so that neither a full disk
+/// nor a killed process leaves it empty.
+fn overwrite(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path)?;
+    let old = file.metadata()?;
+    let mode = allowed_mode(&old, readers);
+    if mode != old.mode() {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    let content = padded(content, old.len());
+    let growth = content.len() - old.len() as usize;
+    if growth > 0 && sys::allocate(&file, content.len() as u64).is_err() {
+        // Not every file system has that call. Blank lines allocate the space too, and are harmless if the disk is full.
+        file.write_all_at(&vec![b'\n'; growth], old.len())?;
+        file.sync_all()?;
+    }
+    file.write_all_at(&content, 0)?;
+    file.sync_all()
+}
+
+/// The content, followed by newlines up to `len_min` bytes.
+fn padded(content: &[u8], len_min: u64) -> Vec<u8> {
+    let mut padded = content.to_vec();
+    padded.resize(content.len().max(len_min as usize), b'\n');
+    padded
+}
+
+/// Gives a file the mode of `old`, as far as `readers` allows, and its owner and group, as far as this process may
+/// assign them.
+fn copy_permissions(file: &File, old: &fs::Metadata, readers: Readers) -> io::Result<()> {
+    // Only root may assign another owner, and other users only a group of their own.
+    let _ = fchown(file, None, Some(old.gid()));
+    file.set_permissions(Permissions::from_mode(allowed_mode(old, readers)))?;
+    let _ = fchown(file, Some(old.uid()), None);
+    Ok(())
+}
+
+fn allowed_mode(old: &fs::Metadata, readers: Readers) -> u32 {
+    if readers == Readers::OwnerAndGroup { old.mode() & !OTHERS } else { old.mode() }
 }
 
 /// Keeps other users from reading what is written to a file that was created with a wider mode. Only its owner can do

@@ -149,6 +149,27 @@ mod linux {
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
+    /// Allocates disk space for the first `bytes` of a file, without changing its length.
+    pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+        let bytes = libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
+        // SAFETY: the descriptor is open for as long as `file` is borrowed, and the other arguments are plain integers.
+        let status = unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, bytes) };
+        if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
+    /// Atomically exchanges the names of two files.
+    pub fn exchange(first: &std::path::Path, second: &std::path::Path) -> io::Result<()> {
+        let first = std::ffi::CString::new(first.as_os_str().as_encoded_bytes())?;
+        let second = std::ffi::CString::new(second.as_os_str().as_encoded_bytes())?;
+        let dir = libc::AT_FDCWD;
+        // Make the system call directly, because older C libraries lack `renameat2`.
+        // SAFETY: the pointers are to live strings that end in NUL.
+        let status = unsafe {
+            libc::syscall(libc::SYS_renameat2, dir, first.as_ptr(), dir, second.as_ptr(), libc::RENAME_EXCHANGE)
+        };
+        if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
     /// Is this directory on tmpfs or ramfs? True if that cannot be determined.
     pub fn is_in_memory(dir: &std::path::Path) -> bool {
         const MAGIC_NUMBERS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
@@ -435,6 +456,14 @@ mod portable {
     }
 
     pub(crate) fn start_sync(_file: &fs::File) {}
+
+    pub(crate) fn allocate(_file: &fs::File, _bytes: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn exchange(_first: &std::path::Path, _second: &std::path::Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     pub(crate) fn is_in_memory(_dir: &std::path::Path) -> bool {
         true

@@ -90,7 +90,7 @@ fn write_config(server: &mut Server) -> Result<(), String> {
     let disk = server.host.disk();
     let reserve = server.ext().reserves.of(StateKind::SentinelConfig, &disk.absolute(path));
     let readers = readers_of_config(path.as_os_str().as_encoded_bytes(), &new);
-    let written = reserve.write(&*disk, new.len(), || server.host.replace_file(path, &new, readers));
+    let written = reserve.write(&*disk, &new, readers, || server.host.replace_file(path, &new, readers));
     written.map_err(|error| reason(&error))?;
     config_rewrite::note_saved(server);
     Ok(())
