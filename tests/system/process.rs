@@ -91,9 +91,10 @@ fn an_unwritable_directory_is_reported_if_it_is_needed_and_the_server_still_star
         let text = std::fs::read_to_string(&log).expect("the log");
         assert_eq!(text.contains("is not writable") && text.contains("chown"), is_reported, "{options:?}: {text}");
     }
-    // The missing TLS certificate makes these servers exit after the check.
+    // The impossible socket makes these servers exit after the check.
     for directive in ["--appendonly", "--cluster-enabled"] {
-        let (_, log) = refusal(&["--dir", "/proc", "--save", "", "--tls-port", "6380", directive, "yes"]);
+        let sockets = ["--bind", "127.0.0.1", "--unixsocket", "/nonexistent/russet.sock"];
+        let (_, log) = refusal(&[&sockets[..], &["--dir", "/proc", "--save", "", directive, "yes"]].concat());
         assert!(log.contains("The directory /proc is not writable"), "{log}");
     }
     std::fs::remove_dir_all(dir).expect("the directory is removed");
