@@ -170,10 +170,10 @@ pub(crate) fn load_with_overrides(
         has_file,
         main_line_count: 0,
         is_past_main_file: false,
+        operator_protected_mode: None,
         files_left: FILES_MAX,
         files,
     };
-    loader.loaded.waives_protected_mode = !protected_mode::is_default();
     if role == Role::Sentinel {
         // Clients expect sentinels on this port, and a sentinel must be reachable from other machines.
         loader.loaded.config.port = SENTINEL_PORT;
@@ -202,7 +202,13 @@ pub(crate) fn load_with_overrides(
     loader.read_lines(&text, 0)?;
     let mut loaded = loader.loaded;
     loaded.config.settle();
-    loaded.waives_protected_mode &= !loaded.config.protected_mode;
+    let operator_wants_protected_mode = loader.operator_protected_mode;
+    if role == Role::Sentinel {
+        // The `protected-mode no` that a rewrite has generated must not override the operator's line.
+        loaded.config.protected_mode |= operator_wants_protected_mode == Some(true);
+    }
+    loaded.waives_protected_mode =
+        !loaded.config.protected_mode && !operator_wants_protected_mode.unwrap_or(protected_mode::is_default());
     loaded.left_out = reset_unsupported(&mut loaded.config);
     loaded.config.check_bus_secrets().map_err(|reason| LoadError::Whole(reason.to_owned()))?;
     loaded.config.check_databases().map_err(LoadError::Whole)?;
@@ -312,6 +318,8 @@ struct Loader<'a> {
     /// How many lines of the outermost text come from the main file. Standard input and the options follow them.
     main_line_count: usize,
     is_past_main_file: bool,
+    /// The value of the last `protected-mode` line that the operator has written.
+    operator_protected_mode: Option<bool>,
     files_left: usize,
     files: &'a mut dyn ConfigFiles,
 }
@@ -347,7 +355,7 @@ impl Loader<'_> {
             let entry = Entry { number, text: line.to_vec(), words: Vec::new() };
             let words = split_words(line).map_err(|_| entry.error("Unbalanced quotes in configuration line"))?;
             if place < operator_line_count || is_invocation {
-                self.note_waiver(&words);
+                self.note_protected_mode(&words);
             }
             if !words.is_empty() {
                 self.read_entry(Entry { words, ..entry }, depth)?;
@@ -360,7 +368,7 @@ impl Loader<'_> {
         let operator_line_count = lines_before_signature(content);
         for entry in super::toml::parse(content)? {
             if entry.number.is_some_and(|number| number <= operator_line_count) {
-                self.note_waiver(&entry.words);
+                self.note_protected_mode(&entry.words);
             }
             self.read_entry(entry, 0)?;
         }
@@ -368,11 +376,11 @@ impl Loader<'_> {
     }
 
     /// Call this for each line that the operator has written.
-    fn note_waiver(&mut self, words: &[Vec<u8>]) {
+    fn note_protected_mode(&mut self, words: &[Vec<u8>]) {
         if let [name, value] = words
             && name.eq_ignore_ascii_case(b"protected-mode")
         {
-            self.loaded.waives_protected_mode = value.eq_ignore_ascii_case(b"no");
+            self.operator_protected_mode = Some(!value.eq_ignore_ascii_case(b"no"));
         }
     }
 
