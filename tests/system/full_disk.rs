@@ -27,6 +27,8 @@ const SYNC_REPLICATION: &str = "sync-replication yes; sync-replication-timeout 2
 const RESERVE_BYTES: u64 = 128 << 10;
 /// The same on a disk.
 const VOLUME_RESERVE_BYTES: u64 = (1 << 20) + (64 << 10);
+/// The 5 % that ext4 keeps for root must exceed both reserves, or releasing them would free space for other users.
+const EXT4_SIZE: &str = "80M";
 
 #[derive(Clone, Copy)]
 enum Shortage {
@@ -155,7 +157,7 @@ fn a_sentinel_reports_a_lost_reserve_and_a_failed_write_until_it_has_space() {
 /// Root's filler takes the blocks that ext4 keeps for root, so no block that the node releases comes back.
 #[test]
 fn nodes_conf_keeps_growing_on_a_full_ext4_volume() {
-    grow_nodes_conf("ext4", "32M");
+    grow_nodes_conf("ext4", EXT4_SIZE);
 }
 
 #[test]
@@ -179,8 +181,9 @@ fn grow_nodes_conf(file_system: &str, size: &str) {
         assert!(site.disk(0).read("nodes.conf").contains(&slots.join(" ")));
     }
     site.fill(Shortage::Blocks);
-    site.lab.call::<()>(0, "CLUSTER FLUSHSLOTS");
-    site.lab.call::<()>(0, "CLUSTER ADDSLOTSRANGE 0 99");
+    // This merges 2,000 ranges. The file becomes shorter than its last two versions, but still exceeds a block.
+    let gaps: Vec<String> = (0..2000).map(|index| (index * 2 + 1).to_string()).collect();
+    site.lab.call::<()>(0, &format!("CLUSTER ADDSLOTS {}", gaps.join(" ")));
     site.lab.call::<()>(0, "CLUSTER SAVECONFIG");
     let stored = site.disk(0).read("nodes.conf");
     assert!(stored.ends_with("\n\n"), "a shorter version is padded");
@@ -195,7 +198,7 @@ fn grow_nodes_conf(file_system: &str, size: &str) {
         fs::write(dir.join("nodes.conf"), &stored).expect("a copy");
         site.lab.start(node, program, "");
         assert_eq!(wait_for(TIMEOUT, || site.try_call(node, "CLUSTER MYID")), id);
-        assert!(site.lab.call::<String>(node, "CLUSTER NODES").contains(" 0-99"));
+        assert!(site.lab.call::<String>(node, "CLUSTER NODES").contains(" 0-4000 4002 "));
     }
 
     fs::remove_file(site.disk(0).dir().join("filler")).expect("the filler");
@@ -204,7 +207,7 @@ fn grow_nodes_conf(file_system: &str, size: &str) {
 
 #[test]
 fn reserves_that_ext4_does_not_give_back_are_reported() {
-    let Some(mut site) = Site::on_volume("ext4", "32M") else { return };
+    let Some(mut site) = Site::on_volume("ext4", EXT4_SIZE) else { return };
     site.start(0, "cluster-enabled yes; http-port @11", &[]);
     let disk = site.disk(0);
     disk.await_volume_reserves();
