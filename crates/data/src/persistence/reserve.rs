@@ -210,8 +210,9 @@ impl Reserves {
 }
 
 impl Reserve {
-    /// Calls `attempt`, which atomically replaces the state file with `content`. If that fails for lack of space, uses a
-    /// spare, which may append newlines to the content. Failing that, releases reserved space and calls `attempt` again.
+    /// Calls `attempt`, which atomically replaces the state file with `content`. If that fails for lack of space, uses
+    /// a spare, which may append newlines to the content. Failing that, releases reserved space and calls `attempt`
+    /// again.
     ///
     /// # Errors
     /// The error of the last attempt.

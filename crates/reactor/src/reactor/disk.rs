@@ -327,8 +327,8 @@ pub(super) fn replace_file(path: &Path, content: &[u8], readers: Readers) -> io:
     write().inspect_err(|_| _ = fs::remove_file(&temp))
 }
 
-/// Overwrites a file with one write. Its space is allocated first and it is never truncated, so that neither a full disk
-/// nor a killed process leaves it empty.
+/// Overwrites a file with one write. Its space is allocated first and it is never truncated, so that neither a full
+/// disk nor a killed process leaves it empty.
 fn overwrite(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let old = file.metadata()?;
@@ -339,7 +339,7 @@ fn overwrite(path: &Path, content: &[u8], readers: Readers) -> io::Result<()> {
     let content = padded(content, old.len());
     let growth = content.len() - old.len() as usize;
     if growth > 0 && sys::allocate(&file, content.len() as u64).is_err() {
-        // Not every file system has that call. Blank lines allocate the space too, and are harmless if the disk is full.
+        // Not every file system has that call. Blank lines allocate the space too, and are harmless on a full disk.
         file.write_all_at(&vec![b'\n'; growth], old.len())?;
         file.sync_all()?;
     }
