@@ -123,9 +123,30 @@ fn a_rewrite_cannot_save_revoked_access_until_the_named_file_is_edited() {
 }
 
 #[test]
-fn a_sentinel_that_has_saved_revoked_access_does_not_start_until_the_logged_file_is_edited() {
+fn a_sentinel_refuses_a_change_to_an_included_user_until_that_file_is_edited() {
     let mut sentinel = Deployment::start(&[("main.conf", "include users.conf\n")], &["--sentinel"]);
+    for request in ["ACL SETUSER app <old >new", "ACL DELUSER app", "ACL SETROLE reader -ping"] {
+        assert!(!sentinel.accepts(request), "{request}");
+    }
+    sentinel.run("ACL SETUSER added on >pw; SENTINEL FLUSHCONFIG");
+    assert!(sentinel.restarts());
+    sentinel.run("AUTH app old; AUTH added pw");
+
+    sentinel.write("users.conf", &USERS.replace(">old", ">new"));
+    sentinel.run("ACL SETUSER app <old >new; SENTINEL FLUSHCONFIG; AUTH app new");
+    sentinel.write("users.conf", &USERS.replacen("user", "#", 1));
     sentinel.run("ACL DELUSER app; SENTINEL FLUSHCONFIG");
+    assert!(sentinel.restarts());
+    assert!(!sentinel.accepts("AUTH app new"));
+}
+
+#[test]
+fn a_sentinel_does_not_start_if_an_included_file_has_revived_a_deleted_user() {
+    let mut sentinel = Deployment::start(&[("main.conf", "include users.conf\n")], &["--sentinel"]);
+    sentinel.write("users.conf", &USERS.replacen("user", "#", 1));
+    sentinel.run("ACL DELUSER app");
+    sentinel.write("users.conf", USERS);
+    sentinel.run("SENTINEL FLUSHCONFIG");
     sentinel.assert_contains("data/log", "the included file users.conf");
     assert!(!sentinel.restarts());
     sentinel.write("users.conf", &USERS.replacen("user", "#", 1));

@@ -328,13 +328,13 @@ pub(super) fn unacknowledged_bytes(info: &Fields, goal: u64) -> u64 {
     replica_fields(info, "offset=").map(|offset| goal.saturating_sub(offset.parse().unwrap_or(0))).max().unwrap_or(0)
 }
 
-/// Fails if CONFIG REWRITE could add a second definition of a user to the node's configuration.
+/// Fails if the node has users outside its main file, whose changes CONFIG REWRITE cannot save.
 pub(super) fn require_rewritable_users(node: &Node) -> Result<()> {
     let defines_users = |field| node.info.text(field).split(',').any(|name| name == "user");
     if defines_users("command_line_directives") || defines_users("included_directives") {
         bail!(
-            "{} has users from an included file or from --user; CONFIG REWRITE could define them twice, and the node \
-             would not start. Move them to its configuration file or an aclfile, or pass --no-persist",
+            "{} has users from an included file or from --user; CONFIG REWRITE could fail on them, or define them \
+             twice. Move them to its configuration file or an aclfile, or pass --no-persist",
             node.address
         );
     }

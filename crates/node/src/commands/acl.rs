@@ -116,6 +116,7 @@ fn acl_deluser(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv[2..].contains(&DEFAULT_USER) {
         return Err(CommandError::err("The 'default' user cannot be removed"));
     }
+    next_start::check_names(cx.server, "user", &cx.argv[2..]).map_err(CommandError::err)?;
     let removed = cx.argv[2..].iter().filter(|name| cx.server.acl.remove(name)).count();
     external_users::note_changes(cx.server, "user", &cx.argv[2..]);
     let is_lost = permission::follow_users(cx.server, Some(cx.client));

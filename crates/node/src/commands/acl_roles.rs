@@ -1,6 +1,6 @@
 //! The subcommands of ACL that manage roles, as in Valkey 9.2.
 
-use russet_server::internal::external_users;
+use russet_server::internal::{external_users, next_start};
 
 use super::acl::{permission_fields, write_permissions};
 use crate::base::shown::shown;
@@ -33,6 +33,7 @@ pub(super) const SETROLE: Command = Command {
 };
 fn setrole(cx: &mut ServerContext<'_>) -> CommandResult {
     let new = permission::new_channels(&cx.server.config);
+    next_start::check_names(cx.server, "role", &[cx.argv[2]]).map_err(CommandError::err)?;
     cx.server.acl.set_role(cx.argv[2], &cx.argv[3..], new).map_err(CommandError::err)?;
     external_users::note_changes(cx.server, "role", &[cx.argv[2]]);
     let is_lost = permission::follow_users(cx.server, Some(cx.client));
@@ -51,6 +52,7 @@ pub(super) const DELROLE: Command = Command {
 };
 fn delrole(cx: &mut ServerContext<'_>) -> CommandResult {
     let names = &cx.argv[2..];
+    next_start::check_names(cx.server, "role", names).map_err(CommandError::err)?;
     let acl = &mut cx.server.acl;
     if let Some(name) = names.iter().find(|name| !acl.users_of_role(name).is_empty()) {
         let text = format!("Role '{}' is assigned to one or more users. Remove it from them first.", shown(name));

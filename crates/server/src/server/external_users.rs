@@ -1,8 +1,9 @@
 //! Chooses the `user` and `role` lines that a rewrite of the configuration file writes.
 //!
 //! A second definition of a name stops the next start, so a user or role from an included file or an option is left
-//! out. If it was changed or deleted at run time, CONFIG REWRITE fails. A sentinel must save its state, so it writes the
-//! second definition: a failed start is better than access that is revived unnoticed.
+//! out. If it was changed or deleted at run time, CONFIG REWRITE fails. A sentinel must save its state, so it refuses the
+//! change instead. If the other definition was added after the change, the sentinel writes the second one: a failed
+//! start is better than access that is revived unnoticed.
 //!
 //! The default user is left out too if `requirepass` implies it. Its line would override a later edit of that directive.
 //!
@@ -29,6 +30,20 @@ struct ExternalDefinition {
     directive: &'static str,
     name: Vec<u8>,
     rules: Vec<Vec<u8>>,
+}
+
+impl ExternalDefinition {
+    /// Where the line is, for a message.
+    fn source(&self) -> String {
+        match &self.path {
+            Some(path) => format!("the included file {}", String::from_utf8_lossy(path)),
+            None => "the command line or standard input".to_owned(),
+        }
+    }
+
+    fn rules(&self) -> Vec<&[u8]> {
+        self.rules.iter().map(Vec::as_slice).collect()
+    }
 }
 
 /// Configuration lines without their directive, by directive and name.
@@ -71,6 +86,33 @@ pub fn note_changes(server: &mut Server, directive: &'static str, names: &[&[u8]
     }
 }
 
+/// Checks that a sentinel could save this change. `user` is the new state of a user, and None if the command deletes the
+/// user or concerns a role. `source_lines` are those that the next start reads.
+///
+/// # Errors
+/// If the name is defined outside the main file, and the change does not lead to that definition.
+pub(super) fn check_change(
+    server: &Server,
+    source_lines: &[SourceLine],
+    directive: &str,
+    name: &[u8],
+    user: Option<&User>,
+) -> Result<(), String> {
+    let mut definitions = source_lines.iter().filter_map(external_definition);
+    let Some(definition) = definitions.find(|found| found.directive == directive && found.name == name) else {
+        return Ok(());
+    };
+    if directive == "user" && user_matches_definition(server, user, &definition) {
+        return Ok(());
+    }
+    Err(format!(
+        "The {directive} '{}' is defined in {}, so this sentinel cannot save a change to it. Make the change there and \
+         restart the sentinel, or remove the definition there first",
+        name.escape_ascii(),
+        definition.source()
+    ))
+}
+
 /// The lines to write to the main file.
 ///
 /// `source_lines` are those that the next start reads. `next_password` is its `requirepass`.
@@ -110,10 +152,7 @@ pub(super) fn lines_to_write(
             continue;
         }
         let change = if current.contains_key(&key) { "changed" } else { "deleted" };
-        let source = match &definition.path {
-            Some(path) => format!("the included file {}", String::from_utf8_lossy(path)),
-            None => "the command line or standard input".to_owned(),
-        };
+        let source = definition.source();
         let conflict = format!(
             "The {} '{}' was {change} at run time, but the next start reads its old definition from {source}. Make the \
              same change there, or remove it there",
@@ -202,15 +241,20 @@ fn update_baseline(server: &mut Server, definitions: &[ExternalDefinition], curr
 fn matches_definition(server: &Server, definition: &ExternalDefinition) -> bool {
     let acl = &server.acl;
     let name = &definition.name;
-    let channels = permission::new_channels(&server.config);
-    let rules: Vec<&[u8]> = definition.rules.iter().map(Vec::as_slice).collect();
-    if definition.directive == "role" {
-        let Ok(blank) = roles::new_role(name, &acl.catalog, channels) else { return false };
-        let Ok(defined) = roles::parse_role(blank, &rules, &acl.catalog, channels) else { return false };
-        return acl.role(name).is_some_and(|role| role.is_equivalent(&defined));
+    if definition.directive == "user" {
+        return user_matches_definition(server, acl.user(name), definition);
     }
-    let Ok(defined) = parse_user(acl, name, &rules, channels) else { return false };
-    let user = acl.user(name);
+    let channels = permission::new_channels(&server.config);
+    let Ok(blank) = roles::new_role(name, &acl.catalog, channels) else { return false };
+    let Ok(defined) = roles::parse_role(blank, &definition.rules(), &acl.catalog, channels) else { return false };
+    acl.role(name).is_some_and(|role| role.is_equivalent(&defined))
+}
+
+/// Whether the definition is valid, and gives the same access as `user`, which is None if it does not exist.
+fn user_matches_definition(server: &Server, user: Option<&User>, definition: &ExternalDefinition) -> bool {
+    let name = &definition.name;
+    let channels = permission::new_channels(&server.config);
+    let Ok(defined) = parse_user(&server.acl, name, &definition.rules(), channels) else { return false };
     // A plain `off` matches every disabled or deleted user, because it has no password or permission to revive.
     let is_disabled = user.is_none_or(|user| !user.is_on);
     if is_disabled && defined.is_equivalent(&blank_user(server, name)) {

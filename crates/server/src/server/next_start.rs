@@ -1,4 +1,5 @@
-//! Refuses the commands after which the next start would be refused by the rules of `exposure` or of the cluster bus.
+//! Refuses the commands after which the next start would be refused by the rules of `exposure` or of the cluster bus,
+//! or for a second definition of a user.
 //!
 //! The next start reads the options, the included files and the ACL file again, so its configuration can differ from
 //! the running one. Errors that are not a matter of those rules, such as an invalid line, are left to the start.
@@ -7,7 +8,7 @@ use std::path::Path;
 
 use russet_core::internal::{SourceLine, config_of};
 
-use super::{Server, config_rewrite, exposure, permission};
+use super::{Server, config_rewrite, exposure, external_users, permission};
 use crate::acl::{DEFAULT_USER, User, file};
 use crate::config::Config;
 
@@ -43,9 +44,31 @@ pub fn check_acl_file(server: &mut Server, content: &[u8]) -> Result<(), String>
 ///
 /// # Errors
 /// The refusal that a start would meet.
-pub fn check_user(server: &Server, user: &User) -> Result<(), String> {
-    let is_saved_default = server.sentinel.is_some() && user.name == DEFAULT_USER;
-    if is_saved_default { check_default_user(server, &server.config, user) } else { Ok(()) }
+pub fn check_user(server: &mut Server, user: &User) -> Result<(), String> {
+    if server.sentinel.is_none() {
+        return Ok(());
+    }
+    if user.name == DEFAULT_USER {
+        check_default_user(server, &server.config, user)?;
+    }
+    let lines = lines_with_saved_users(server);
+    external_users::check_change(server, &lines, "user", &user.name, Some(user))
+}
+
+/// Checks the names of the users that a command is about to delete, or of the roles that it is about to change or delete.
+/// `directive` is `user` or `role`.
+///
+/// # Errors
+/// If a sentinel would save a second definition of one of them.
+pub fn check_names(server: &mut Server, directive: &str, names: &[&[u8]]) -> Result<(), String> {
+    if server.sentinel.is_none() {
+        return Ok(());
+    }
+    let lines = lines_with_saved_users(server);
+    for name in names {
+        external_users::check_change(server, &lines, directive, name, None)?;
+    }
+    Ok(())
 }
 
 /// Checks that a sentinel may hold an `auth-pass` or a `sentinel-pass`, which it would save at once.
@@ -120,9 +143,18 @@ fn default_user_of_acl_file(server: &Server, content: &[u8]) -> Option<User> {
 }
 
 fn default_user_of_lines(server: &Server, lines: &[SourceLine]) -> Option<User> {
-    let line = lines.iter().find(|line| super::external_users::defines_default_user(line))?;
+    let line = lines.iter().find(|line| external_users::defines_default_user(line))?;
     let rules: Vec<&[u8]> = line.arguments[1..].iter().map(Vec::as_slice).collect();
     file::parse_user(&server.acl, DEFAULT_USER, &rules, permission::new_channels(&server.config)).ok()
+}
+
+/// The lines that the next start reads. Empty if a rewrite saves no users, because they are in an ACL file.
+fn lines_with_saved_users(server: &mut Server) -> Vec<SourceLine> {
+    if !server.config.aclfile.is_empty() {
+        return Vec::new();
+    }
+    let content = stored_config_file(server);
+    config_rewrite::source_lines(server, &content).unwrap_or_default()
 }
 
 /// Empty if there is no such file.
