@@ -208,6 +208,21 @@ fn secrets_from_the_environment_reach_the_server_but_not_the_process_list() {
 }
 
 #[test]
+fn a_password_variable_is_not_ignored_when_the_entry_point_is_bypassed() {
+    let image = Image::new();
+    for script in [
+        "RUSSET_REQUIREPASS=secret exec russet ../russet.conf",
+        "RUSSET_REQUIREPASS_FILE=../secret RUSSET_DEFAULT_PROTECTED_MODE=no exec valkey-sentinel ../russet.conf",
+    ] {
+        let message = image.refusal(image.default_script(script));
+        assert!(message.contains("Put container-start before the command"), "{script}: {message}");
+    }
+    let script = "RUSSET_REQUIREPASS=secret exec russet ../russet.conf --requirepass secret";
+    let _server = image.start(image.default_script(script));
+    assert!(image.ask("PING").contains("NOAUTH"));
+}
+
+#[test]
 fn a_container_with_all_secrets_is_healthy() {
     let image = Image::new();
     let variables = "RUSSET_REQUIREPASS=first RUSSET_MASTERAUTH=second RUSSET_CLUSTER_BUS_SECRET=0123456789abcdef";

@@ -141,6 +141,7 @@ fn start(
             early_log.report_failure(&loaded.config, role);
         }
     })?;
+    checks::check_password_variables(&loaded.config, &acl)?;
     logging::probe(&loaded.config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
     let mut config = loaded.config.clone();
     if role == Role::Sentinel {

@@ -80,6 +80,20 @@ pub(super) fn check(loaded: &Loaded, role: Role, clock: &Clock) -> Result<Checke
     Ok(Checked { tls, acl })
 }
 
+/// Refuses an open server whose operator has given a password to the images' entry point, but has bypassed it.
+pub(super) fn check_password_variables(config: &Config, acl: &Acl) -> Result<(), StartError> {
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let Some(name) = ["RUSSET_REQUIREPASS", "RUSSET_REQUIREPASS_FILE"].into_iter().find(is_set) else { return Ok(()) };
+    if !config.requirepass.is_empty() || !acl.default_user().is_open() {
+        return Ok(());
+    }
+    let why = format!(
+        "{name} is set, but clients would need no password, because only the container's entry point reads that \
+         variable. Put container-start before the command, or set requirepass. To run without a password, unset {name}."
+    );
+    Err(LoadError::Whole(why).report(PRODUCT).into())
+}
+
 /// Applies the lines that are not directives, and warns of a cluster node's missing credentials.
 pub(super) fn set_up_node(node: &mut Node, role: Role, loaded: &Loaded, acl: Acl) -> Result<(), StartError> {
     if role == Role::Sentinel {
