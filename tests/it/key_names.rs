@@ -211,6 +211,17 @@ fn rare_keys_are_found_in_slices_as_of_the_time_of_the_command() {
     assert!(both.contains(&node.read("p").unwrap()));
     assert_eq!(node.read("p").as_deref(), Some("(int) 2"));
     assert_eq!(node.read("p").as_deref(), Some("(nil)"));
+
+    // Each slice now uses up its turn.
+    node.host.tick_us.set(500);
+    for number in 0..65 {
+        let client = format!("searcher {number}");
+        node.send(&client, b"AUTH shop x\r\n");
+        assert_eq!(node.read(&client).as_deref(), Some("OK"));
+        node.send(&client, b"RANDOMKEY\r\n");
+        let refusal = "(error) ERR Too many searches of the database are running. Try again, or use SCAN";
+        assert_eq!(node.read(&client).as_deref(), (number == 64).then_some(refusal), "{client}");
+    }
 }
 
 #[test]

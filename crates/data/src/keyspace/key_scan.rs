@@ -68,6 +68,11 @@ impl Keyspace {
         KeyScan(state)
     }
 
+    /// Whether a further scan would run in slices.
+    pub fn has_free_key_scan(&self) -> bool {
+        self.snapshot.as_ref().is_none_or(|snapshot| snapshot.key_scans.0.len() < SCANS_MAX)
+    }
+
     /// Visits the keys in the bucket of `hash`, including expired keys, for a scan that needs only the guarantee of
     /// `Table::scan`. Returns the first hash of the next bucket, if any.
     pub fn visit_bucket(&self, db: DbIndex, hash: u64, mut visit: impl FnMut(&[u8])) -> Option<u64> {

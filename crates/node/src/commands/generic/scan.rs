@@ -110,7 +110,7 @@ fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>, mut filter: Option<KeyFilter>)
 fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
     expire_separately(cx.propagation, cx.deny_blocking);
     if let Some(filter) = cx.key_filter() {
-        return Ok(random_filtered_key(cx, filter));
+        return random_filtered_key(cx, filter);
     }
     match cx.db.random_key() {
         Some(key) => cx.reply.bulk(&key),
@@ -120,15 +120,19 @@ fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// RANDOMKEY among the keys that pass the filter.
-fn random_filtered_key(cx: &mut DataContext<'_>, filter: KeyFilter) -> Outcome {
+fn random_filtered_key(cx: &mut DataContext<'_>, filter: KeyFilter) -> CommandResult {
     for _ in 0..cx.db.len().min(SAMPLES_MAX) {
         let Some(key) = cx.db.random_key() else { break };
         if filter.admits(&key) {
             cx.reply.bulk(&key);
-            return Outcome::Done;
+            return Ok(Outcome::Done);
         }
     }
-    search_random_key(cx.db.index(), filter)
+    // Unlike KEYS, this command is not in @dangerous, so it must not block the event loop.
+    if !cx.db.keyspace().has_free_key_scan() {
+        return Err(CommandError::err("Too many searches of the database are running. Try again, or use SCAN"));
+    }
+    Ok(search_random_key(cx.db.index(), filter))
 }
 
 /// Searches the database in slices, as KEYS does, and picks one of the matches by reservoir sampling.
