@@ -417,16 +417,8 @@ fn the_ordinary_port_of_a_cluster_lists_only_the_keys_that_the_user_may_read() {
     let others: String = (0..2000).map(|number| format!(" {{a}}other:{number} v")).collect();
     assert_eq!(node.ask(&format!("MSET {{a}}shop:1 v {{a}}shop:2 v{others}")), "OK");
     assert_eq!(node.ask("ACL SETUSER default resetkeys ~{a}shop:*"), "OK");
-    for (request, count) in [
-        ("CLUSTER GETKEYSINSLOT 15495 1", 1),
-        ("CLUSTER GETKEYSINSLOT 15495 10", 2),
-        ("CLUSTER GETKEYSINSLOT 15494 10", 0),
-        ("CLUSTERSCAN 0-{a}-0 COUNT 10000", 2),
-    ] {
-        let reply = node.ask(request);
-        assert!(reply.matches("shop").count() == count && !reply.contains("other"), "{request}: {reply}");
-    }
-    assert_eq!(node.ask(&format!("CLUSTER SETSLOT 15495 MIGRATING {:040}", 2)), "OK");
+    let reply = node.ask("CLUSTERSCAN 0-{a}-0 COUNT 10000");
+    assert!(reply.matches("shop").count() == 2 && !reply.contains("other"), "{reply}");
     assert!(node.ask("CLUSTER GETKEYSINSLOT 15495 10").starts_with("(error) NOPERM"));
     assert_eq!(node.ask("ACL SETUSER default allkeys"), "OK");
     assert!(node.ask("CLUSTER GETKEYSINSLOT 15495 10").contains("other"));

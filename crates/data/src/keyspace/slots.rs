@@ -3,7 +3,7 @@
 
 use super::cache_stats::Cause;
 use super::event::Vanished;
-use super::{DbIndex, DbState, Freeing, KeyFilter, Keyspace, Notify};
+use super::{DbIndex, DbState, Freeing, Keyspace, Notify};
 use crate::base::slot::Slot;
 
 /// Number of keys that are listed and deleted at a time.
@@ -18,32 +18,6 @@ impl Keyspace {
     /// Up to `max` keys that `db` has in `slot`. If the slot is being imported, its imported keys are listed.
     pub fn keys_in_slot(&self, db: DbIndex, slot: Slot, max: usize) -> Vec<Vec<u8>> {
         self.state_of_slot(db, slot).table().keys_in_slot(slot, max)
-    }
-
-    /// Like `keys_in_slot`, but only keys that pass the filter are listed and count toward `max`. The server must be in
-    /// cluster mode, where the table is ordered by slot.
-    pub fn filtered_keys_in_slot(&self, db: DbIndex, slot: Slot, max: usize, filter: &KeyFilter) -> Vec<Vec<u8>> {
-        /// The number of bits below the slot in a cursor of the table.
-        const OFFSET_BITS: u32 = 34;
-        let table = self.state_of_slot(db, slot).table();
-        let mut unvisited = table.count_in_slot(slot);
-        let mut cursor = (slot.index() as u64) << OFFSET_BITS;
-        let mut keys = Vec::new();
-        while unvisited > 0 && keys.len() < max {
-            cursor = table.scan(cursor, |entry| {
-                if self.slot_in(db, entry.key()) != slot {
-                    return;
-                }
-                unvisited -= 1;
-                if keys.len() < max && filter.admits(entry.key()) {
-                    keys.push(entry.key().to_vec());
-                }
-            });
-            if cursor == 0 {
-                break;
-            }
-        }
-        keys
     }
 
     fn state_of_slot(&self, db: DbIndex, slot: Slot) -> &DbState {

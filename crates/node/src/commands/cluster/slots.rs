@@ -258,18 +258,13 @@ fn getkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let Some((slot, most)) = slot.zip(usize::try_from(most).ok()) else {
         return Err(CommandError::err("Invalid slot or number of keys"));
     };
+    // A tool that moves the slot would take a filtered list for all of it, and leave the hidden keys behind.
+    if cx.key_filter().is_some() {
+        return Err(CommandError::coded("NOPERM Listing a slot needs the permission to read all keys"));
+    }
     let db = cx.db_index();
     cx.server.keyspace.unsynced.see_all();
-    let keys = match cx.key_filter() {
-        None => cx.server.keyspace.keys_in_slot(db, slot, most),
-        // A tool that moves the slot takes an empty reply for the end, and would leave the hidden keys behind.
-        Some(_) if cluster_of(cx)?.open_slots().iter().any(|(open, ..)| *open == slot) => {
-            return Err(CommandError::coded(
-                "NOPERM Listing a slot that is being migrated needs the permission to read all keys",
-            ));
-        }
-        Some(filter) => cx.server.keyspace.filtered_keys_in_slot(db, slot, most, &filter),
-    };
+    let keys = cx.server.keyspace.keys_in_slot(db, slot, most);
     cx.reply.array(keys.len());
     for key in &keys {
         cx.reply.bulk(key);
