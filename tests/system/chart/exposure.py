@@ -63,6 +63,8 @@ def program() -> None:
     password = f"--requirepass {PASSWORD}"
     expect(start(SERVER_PORTS), {PORT: NOTHING, TLS_PORT: NOTHING, HTTP: PROBES})
     expect(start(f"{SERVER_PORTS} {password}"), {PORT: NOTHING, TLS_PORT: NOTHING, HTTP: PROBES})
+    certificates_only = "--port 0 --tls-auth-clients yes --protected-mode no"
+    expect(start(f"{SERVER_PORTS} {certificates_only}"), {TLS_PORT: NOTHING, HTTP: PROBES})
     for options in "", password, f"{password} --cluster-bus-secret {BUS_SECRET}", "--protected-mode no":
         expect_refusal(start(f"{CLUSTER} {options}"), BUS_REFUSAL)
     expect(start(f"{CLUSTER} --bind 127.0.0.1"), {})
@@ -359,7 +361,8 @@ def probe(host: str, port: int) -> str:
     reply = exchange(host, port, b"COMMAND COUNT\r\n")
     if reply.startswith(b":"):
         return COMMANDS
-    assert reply.startswith((b"-NOAUTH", b"-DENIED")), f"port {port}: {reply!r}"
+    lacks_certificate = port == TLS_PORT and not reply
+    assert lacks_certificate or reply.startswith((b"-NOAUTH", b"-DENIED")), f"port {port}: {reply!r}"
     return NOTHING
 
 

@@ -84,6 +84,12 @@ impl Policy {
         self.check_protected_mode(caller)
     }
 
+    /// Whether the caller could not reach a user without a password on the client ports, for lack of a certificate or
+    /// because there is only a Unix socket.
+    pub(super) fn lacks_client_access(&self, caller: Caller) -> bool {
+        self.requires_password || (self.requires_certificate && !caller.has_certificate)
+    }
+
     pub(super) fn admit_browser(&self, caller: Caller, headers: &HeaderMap) -> Result<()> {
         match self.console {
             ProtectedFrom::No => return forbid("The console is disabled; see http-console"),

@@ -106,6 +106,7 @@ fn scraper_needs_credentials(state: &State, caller: Caller) -> bool {
         MetricsAuth::No => false,
         MetricsAuth::Yes => true,
         MetricsAuth::Remote if caller.is_local() => false,
+        MetricsAuth::Remote if state.policy.lacks_client_access(caller) => true,
         MetricsAuth::Remote => {
             let anonymous = state.authenticate(DEFAULT_USER, b"");
             !anonymous.is_some_and(|user| state.permits(user, Permission::Info))
@@ -127,5 +128,8 @@ fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers:
         return Err(unauthorized());
     };
     throttle.refund(caller.addr.ip());
+    if user.no_password && !caller.is_local() && state.policy.lacks_client_access(caller) {
+        return forbid("Clients need a certificate or the Unix socket, so a scraper needs a user with a password");
+    }
     if state.permits(user, Permission::Info) { Ok(()) } else { forbid("This user may not run INFO") }
 }
