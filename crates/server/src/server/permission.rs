@@ -331,7 +331,8 @@ fn restrict(acl: &Acl, client: &mut Client) {
 }
 
 /// Applies ACL user changes to all clients: closes those whose user was deleted, and those with a subscription or a
-/// MONITOR that its owner may no longer have. Returns true if `asking` is one of these clients; its connection closes after the reply.
+/// MONITOR that its owner may no longer have. Returns true if `asking` is one of these clients; its connection
+/// closes after the reply.
 pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
     server.metrics.ext.script_users.remove_deleted(&server.acl);
     let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
