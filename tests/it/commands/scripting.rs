@@ -837,7 +837,7 @@ fn a_save_continues_while_a_script_is_busy() {
     }
     run(&mut node, "< a end\n> GET key:7\nlate");
     node.settle();
-    let mut again = TestNode::start_on(node.host.disk.after_kill(), &[("appendonly", "no")]);
+    let mut again = TestNode::start_on(node.host.disk.after_kill(), &[("appenddirname", "none")]);
     run(&mut again, "> DBSIZE\n(int) 20000\n> EXISTS late\n(int) 0\n> GET key:7\nvalue:7");
 }
 

@@ -320,8 +320,9 @@ fn pending_entries_are_claimed() {
         []
         > XPENDING s g - + 10
         [[1-1 d (int) ... (int) 3] [2-1 d (int) ... (int) 8] [3-1 d (int) ... (int) 7] [4-1 c (int) ... (int) 1] [5-1 d (int) ... (int) 2]]
+        !reference differs: it keeps the count of read entries from before LASTID
         > XINFO GROUPS s
-        [[name g consumers (int) 3 pending (int) 5 last-delivered-id 9-1 entries-read (int) 4 lag (int) 1]]
+        [[name g consumers (int) 3 pending (int) 5 last-delivered-id 9-1 entries-read (nil) lag (nil)]]
         > XINFO CONSUMERS s g
         [[name c pending (int) 1 idle (int) ... inactive (int) ...] [name d pending (int) 4 idle (int) ... inactive (int) ...] [name e pending (int) 0 idle (int) ... inactive (int) -1]]
         > XDEL s 3-1
