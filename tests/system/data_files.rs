@@ -70,6 +70,13 @@ impl Site {
         assert!(status.success());
     }
 
+    /// The logs of all servers that have run here.
+    fn logs(&self) -> String {
+        let paths = fs::read_dir(&self.dir).unwrap().map(|entry| entry.unwrap().path());
+        let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+        logs.map(|path| fs::read_to_string(path).unwrap()).collect()
+    }
+
     fn rename(&self, from: &str, to: &str) {
         fs::rename(self.dir.join(from), self.dir.join(to)).unwrap();
     }
@@ -276,6 +283,34 @@ fn a_replica_restarts_after_a_full_sync_with_either_setting() {
         site.start(second).has("m").kill();
         site.start(AOF).has("m").kill();
     }
+}
+
+#[test]
+fn the_file_of_a_full_sync_supersedes_a_leftover_aof() {
+    let master = Server::start(RUSSET, &["--repl-diskless-sync-delay", "0"]);
+    wait_until("it serves", || Conn::to(&master).ask_inline("SET m 1") == "+OK");
+    let site = Site::new();
+    site.start(AOF).write("a").stop();
+    let record = || fs::read_to_string(site.dir.join("appendonlydir/.appendonly.aof.dump.rdb.lineage")).unwrap();
+    let replica = site.start(NO_AOF).send(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
+    wait_until("the file is recorded", || record().starts_with("ahead"));
+    replica.kill();
+    site.start(NO_AOF).has("m").write("n").stop();
+    site.start(AOF).has("m n").kill();
+}
+
+#[test]
+fn a_save_after_a_failed_full_sync_does_not_supersede_the_aof() {
+    let master = Server::start(RUSSET, &["--repl-diskless-sync-delay", "0", "--rdb-key-save-delay", "1000"]);
+    let fill = "for i = 1, 20000 do redis.call('SET', i, string.rep(redis.sha1hex(i), 5)) end return 1";
+    wait_until("it serves", || Conn::to(&master).ask(&["EVAL", fill, "0"]).show() == ":1");
+    let site = Site::new();
+    let options = ["--appendonly", "yes", "--repl-diskless-load", "flushdb"];
+    let replica = site.start(&options).write("a").send(&format!("REPLICAOF 127.0.0.1 {}", master.port()));
+    wait_until("the old data are flushed", || site.logs().contains("Flushing old data"));
+    drop(master);
+    replica.await_info(&["\nloading:0"]).has("").stop();
+    site.start(&options).has("a").kill();
 }
 
 #[test]

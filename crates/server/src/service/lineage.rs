@@ -57,7 +57,7 @@ fn choose_with_aof(cx: &mut PersistenceContext<'_>, comparison: Comparison) -> R
     }
 }
 
-/// This server does not write the AOF, so it can start whatever the AOF holds.
+/// This server does not write the AOF, so it can start even if the files have diverged.
 fn choose_without_aof(cx: &mut PersistenceContext<'_>, comparison: Comparison) -> LoadedFrom {
     if comparison == Comparison::Unrecorded {
         return LoadedFrom::Rdb;

@@ -172,11 +172,17 @@ impl Files {
 
     /// Records that a new AOF continues the current RDB file, or that there is no RDB file. A failure is logged.
     pub fn record_new_aof(&self, disk: &dyn Disk) {
-        let result = fingerprint(disk, &self.rdb).and_then(|rdb| {
-            self.write_next(disk, Record { relation: Relation::Within, rdb, base: ABSENT, extent: Extent::default() })?;
-            disk.rename(&self.next_record, &self.record)
-        });
-        self.log_failure(result);
+        self.log_failure(self.record_current_rdb(disk, Relation::Within, ABSENT, Extent::default()));
+    }
+
+    /// Records that the current RDB file supersedes the AOF, which is not being written. A failure is logged.
+    pub fn record_rdb_ahead(&self, disk: &dyn Disk) {
+        let record = || {
+            let base = self.base_fingerprint(disk)?;
+            let extent = self.extent(disk, None)?;
+            self.record_current_rdb(disk, Relation::Ahead, base, extent)
+        };
+        self.log_failure(record());
     }
 
     /// Makes `sink`, which writes the RDB file, record its `relation` to the AOF. `open_bytes` is the size of the last
@@ -207,6 +213,12 @@ impl Files {
 
     fn base_fingerprint(&self, disk: &dyn Disk) -> io::Result<u64> {
         self.base.as_ref().map_or(Ok(ABSENT), |path| fingerprint(disk, path))
+    }
+
+    fn record_current_rdb(&self, disk: &dyn Disk, relation: Relation, base: u64, extent: Extent) -> io::Result<()> {
+        let rdb = fingerprint(disk, &self.rdb)?;
+        self.write_next(disk, Record { relation, rdb, base, extent })?;
+        disk.rename(&self.next_record, &self.record)
     }
 
     fn write_next(&self, disk: &dyn Disk, record: Record) -> io::Result<()> {

@@ -23,6 +23,7 @@ use crate::config::{Config, ReplDisklessLoad};
 use crate::keyspace::load::OnExisting;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
+use crate::persistence::aof::lineage::Lineage;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::load::{Head, LoadSource, Loaded, RdbSource};
 use crate::persistence::rdb::BadFormat;
@@ -43,7 +44,7 @@ use crate::service::sync_replication::SyncContext;
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::slot_migration::{MigrationContext, import};
-use crate::service::{aof, decoder, snapshot, sync_replication, workers};
+use crate::service::{PersistenceContext, aof, decoder, lineage, snapshot, sync_replication, workers};
 
 /// The RDB AUX field in which a master that started without data lists every replication ID that it has had since. A
 /// replica whose ID is listed got its data from this process, so the master did not lose that data in a restart. The
@@ -349,6 +350,8 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
         // The replication ID and offset no longer describe the dataset, which rules out a partial resync.
         server.replication.has_history = false;
         server.replication.is_incomplete = true;
+        // A save of the partial dataset must not supersede the AOF of the old one.
+        server.persistence.aof.lineage = Lineage::default();
     }
     Ok(())
 }
@@ -433,6 +436,11 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.is_incomplete = false;
     server.replication.began_empty = false;
     let is_kept = keep_or_discard(&mut ReplicationContext::of(server), incoming.destination);
+    // The master's data supersede whatever the AOF holds.
+    server.persistence.aof.lineage = Lineage::AHEAD;
+    if is_kept {
+        record_received_file(server);
+    }
     replica::begin_stream(&mut ReplicationContext::of(server), &report);
     aof::follow_directive(server);
     replica::continue_after_loading(&mut ReplicationContext::of(server));
@@ -440,6 +448,20 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     if !is_kept {
         // Loaded keys that are not in any file count as unsaved changes for the save points.
         server.keyspace.dirty += report.keys_loaded;
+    }
+}
+
+/// Records, in the background, that the received RDB file supersedes a leftover AOF.
+fn record_received_file(server: &mut Server) {
+    // With `appendonly yes`, a new AOF begins instead.
+    if server.config.appendonly || server.persistence.aof.manifest.is_empty() {
+        return;
+    }
+    let cx = PersistenceContext::of(server);
+    let files = lineage::files(&cx, &cx.persistence.aof.manifest);
+    let disk = server.host.disk();
+    if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
+        queue.push(move || files.record_rdb_ahead(&*disk));
     }
 }
 
