@@ -15,6 +15,7 @@ use crate::wait::wait_until;
 const AOF: &[&str] = &["--appendonly", "yes"];
 const NO_AOF: &[&str] = &["--appendonly", "no"];
 const REWRITE_DONE: [&str; 2] = ["aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
+const SAVED: [&str; 2] = ["rdb_saves:1\r", "rdb_bgsave_in_progress:0"];
 
 /// A directory in which servers start one after another, with the default save points.
 struct Site {
@@ -164,7 +165,10 @@ fn a_snapshot_continues_an_aof_that_was_disabled_at_run_time() {
 fn an_aof_that_continues_the_snapshot_is_loaded_without_appendonly() {
     let site = Site::new();
     site.start(NO_AOF).write("a").send("SAVE").write("b").enable_aof().write("c").kill();
+    site.start(NO_AOF).has("a b c").await_info(&SAVED).kill();
+    site.rename("appendonlydir", "moved");
     site.start(NO_AOF).has("a b c").kill();
+    site.rename("moved", "appendonlydir");
     site.start(NO_AOF).has("a b c").write("d").stop();
     site.start(&["--dbfilename", "dump.rdb.superseded"]).has("a").kill();
     site.start(AOF).has("a b c d").kill();
@@ -174,9 +178,9 @@ fn an_aof_that_continues_the_snapshot_is_loaded_without_appendonly() {
 fn an_aof_continues_a_missing_snapshot_and_one_that_was_saved_beside_it() {
     let site = Site::new();
     site.start(NO_AOF).enable_aof().write("a").kill();
-    let server = site.start(NO_AOF).has("a").enable_aof().write("b").send("SAVE");
+    let server = site.start(NO_AOF).has("a").await_info(&SAVED).enable_aof().write("b").send("SAVE");
     server.write("c").kill();
-    let server = site.start(NO_AOF).has("a b c").enable_aof().send("SAVE");
+    let server = site.start(NO_AOF).has("a b c").await_info(&SAVED).enable_aof().send("SAVE");
     server.write("d").send("BGREWRITEAOF").await_info(&REWRITE_DONE).kill();
     site.start(NO_AOF).has("a b c d").kill();
 }
@@ -186,6 +190,15 @@ fn a_server_whose_persistence_was_disabled_starts_empty() {
     let site = Site::new();
     site.start(&["--save", ""]).enable_aof().write("a").send("CONFIG SET appendonly no").stop();
     site.start(&["--save", ""]).has("").kill();
+}
+
+#[test]
+fn a_server_without_persistence_loads_a_newer_aof_only_once() {
+    let site = Site::new();
+    site.start(&["--save", ""]).enable_aof().write("a").kill();
+    site.start(&["--save", ""]).has("a").send("FLUSHALL").stop();
+    site.start(&["--save", ""]).has("").kill();
+    site.start(AOF).has("a").kill();
 }
 
 #[test]

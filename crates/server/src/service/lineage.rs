@@ -46,11 +46,7 @@ fn choose_with_aof(cx: &mut PersistenceContext<'_>, comparison: Comparison) -> R
         }
         Comparison::Replaced | Comparison::AofShortened => {
             // The AOF will grow, and could reach the recorded extent with other writes.
-            let disk = cx.host.disk();
-            for path in files(cx, &cx.persistence.aof.manifest).into_records() {
-                // At most one of them usually exists.
-                let _ = disk.remove(&path);
-            }
+            remove_records(cx);
             Ok(LoadedFrom::Aof)
         }
         Comparison::Unrecorded | Comparison::Equal | Comparison::AofContinues => Ok(LoadedFrom::Aof),
@@ -129,6 +125,24 @@ fn keep_rdb(cx: &PersistenceContext<'_>) {
         Err(error) => {
             log::warning(&format!("Cannot keep the older snapshot as {}: {}", kept.display(), reason(&error)))
         }
+    }
+}
+
+/// Handles an AOF that has been loaded although `appendonly` is no. Nothing is appended to it, so its data are saved to
+/// the RDB file. A server without save points forgets the record instead, or every later start would load the same data.
+pub(super) fn settle_unwritten_aof(cx: &mut PersistenceContext<'_>) {
+    if cx.config.save.0.is_empty() {
+        remove_records(cx);
+    } else {
+        cx.persistence.rdb_scheduled = true;
+    }
+}
+
+fn remove_records(cx: &PersistenceContext<'_>) {
+    let disk = cx.host.disk();
+    for path in files(cx, &cx.persistence.aof.manifest).into_records() {
+        // At most one of them usually exists.
+        let _ = disk.remove(&path);
     }
 }
 

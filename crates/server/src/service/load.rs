@@ -489,6 +489,9 @@ pub fn work(server: &mut Server) {
                     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
                     server.persistence.dirty_saved = server.keyspace.dirty;
                     log::notice(&format!("DB loaded from append only file: {seconds:.3} seconds"));
+                    if !server.config.appendonly {
+                        lineage::settle_unwritten_aof(&mut PersistenceContext::of(server));
+                    }
                 }
             }
             finish_start(server, from);
