@@ -299,6 +299,21 @@ fn a_restored_backup_wins_without_a_failover() {
     }
 }
 
+#[test]
+fn a_master_whose_aof_was_disabled_at_run_time_yields_after_a_crash() {
+    let mut group = Group::new(1, AOF, 1, 3);
+    group.confirm("saved");
+    group.run(0, "SAVE");
+    group.run(0, "CONFIG SET appendonly no");
+    group.world.run_for(1000);
+    group.confirm("confirmed");
+    group.world.kill(0);
+    group.world.start(0);
+    group.world.run_for(10_000);
+    assert_eq!(group.settle(), 1);
+    assert!(group.have_all("confirmed"));
+}
+
 /// The manual's step is to delete the record.
 #[test]
 fn a_restored_volume_looks_like_a_crash_until_its_record_is_deleted() {

@@ -108,7 +108,7 @@ pub struct Record {
     pub run: Run,
     was_stopping: bool,
     /// Whether the data files are those that the record describes.
-    has_same_files: bool,
+    pub has_same_files: bool,
 }
 
 impl Record {

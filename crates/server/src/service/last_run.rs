@@ -12,21 +12,21 @@ use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
 use crate::config::Config;
 use crate::persistence::Persistence;
-use crate::persistence::last_run::{GroupFacts, LastRun, Run, RunFiles, RunState};
+use crate::persistence::last_run::{GroupFacts, LastRun, Record, Run, RunFiles, RunState};
 use crate::persistence::state::{Purpose, RecordedRun};
 use crate::prelude::*;
 use crate::server::Server;
 
 use super::cluster::durability;
 use super::replication::{master, stale_master};
-use super::{decoder, snapshot};
+use super::{PersistenceContext, decoder, lineage, snapshot};
 
 /// The interval between retries of a failed write.
 const RETRY_US: u64 = 1_000_000;
 
 /// Finds out how the previous process ended. Called before loading changes any file.
 pub(super) fn read(server: &mut Server) {
-    let Some(record) = files(server).read(&*server.host.disk()) else { return };
+    let Some(record) = previous_record(server) else { return };
     if server.cluster.is_none() {
         server.persistence.previous_record = Some(record);
         return;
@@ -35,6 +35,16 @@ pub(super) fn read(server: &mut Server) {
     if server.persistence.last_run == LastRun::FilesReplaced {
         log::notice("The data files are not the ones that this node last wrote");
     }
+}
+
+fn previous_record(server: &mut Server) -> Option<Record> {
+    let disk = server.host.disk();
+    let record = files(server).read(&*disk)?;
+    if record.has_same_files || !lineage::are_files_related(&PersistenceContext::of(server)) {
+        return Some(record);
+    }
+    // The previous process had the other value of `appendonly`.
+    files_with(server, !server.config.appendonly).read(&*disk)
 }
 
 /// Repeats a failed write of the record, and rewrites it after a save, a rewrite, a sync, or a change of the replication
@@ -167,6 +177,10 @@ fn stopped_cluster_run(server: &Server) -> Option<Run> {
 }
 
 fn files(server: &Server) -> RunFiles {
+    files_with(server, server.config.appendonly)
+}
+
+fn files_with(server: &Server, appendonly: bool) -> RunFiles {
     let config = &server.config;
     let aof = &server.persistence.aof;
     let disk = server.host.disk();
@@ -177,7 +191,7 @@ fn files(server: &Server) -> RunFiles {
     };
     let record = neighbor.with_file_name(format!(".{}.run", neighbor.file_name().unwrap_or_default().display()));
     let mut aof_files =
-        aof.manifest.files().filter(|_| config.appendonly).map(|file| disk.absolute(&aof.names.path(&file.name)));
+        aof.manifest.files().filter(|_| appendonly).map(|file| disk.absolute(&aof.names.path(&file.name)));
     let base = aof.manifest.base.as_ref().and_then(|_| aof_files.next());
     RunFiles { record, snapshot: base.unwrap_or(rdb_file), incremental: aof_files.collect() }
 }

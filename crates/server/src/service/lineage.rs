@@ -128,6 +128,12 @@ fn keep_rdb(cx: &PersistenceContext<'_>) {
     }
 }
 
+/// Whether the record shows that one of the RDB file and the AOF continues the other, so that neither was restored.
+pub(super) fn are_files_related(cx: &PersistenceContext<'_>) -> bool {
+    let comparison = files(cx, &cx.persistence.aof.manifest).compare(&*cx.host.disk());
+    matches!(comparison, Comparison::Equal | Comparison::AofContinues | Comparison::RdbContinues)
+}
+
 /// Handles an AOF that has been loaded although `appendonly` is no. Nothing is appended to it, so its data are saved to
 /// the RDB file. A server without save points forgets the record instead, or every later start would load the same data.
 pub(super) fn settle_unwritten_aof(cx: &mut PersistenceContext<'_>) {
