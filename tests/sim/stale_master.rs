@@ -375,17 +375,16 @@ fn a_second_fault_at_any_step_loses_no_confirmed_write_without_a_copy() {
 }
 
 #[test]
-fn a_second_empty_restart_keeps_the_larger_copy() {
-    let mut group = Group::new(1, "save \"\"", 1, 0);
-    for key in ["a-key-of-the-first-run", "another-one", "tiny", "x"] {
+fn further_empty_restarts_keep_the_latest_large_copy() {
+    let mut group = Group::new(1, "save \"\"\nrdbcompression no", 1, 0);
+    for (key, bytes) in [("first", 9000), ("second", 8000), ("third", 20), ("fourth", 10)] {
+        group.run(0, &format!("SET {key}-value {}", "x".repeat(bytes)));
         group.confirm(key);
-        if key != "a-key-of-the-first-run" {
-            group.crash_master();
-            group.world.run_for(35_000);
-        }
+        group.crash_master();
+        group.world.run_for(35_000);
     }
-    assert!(group.has_file_with(1, &format!("{COPY}.largest"), "a-key-of-the-first-run"));
-    assert!(group.has_any_copy() && !group.has_file_with(1, COPY, "a-key-of-the-first-run"));
+    assert!(group.has_file_with(1, &format!("{COPY}.earlier"), "second"));
+    assert!(group.has_file_with(1, COPY, "fourth"));
 }
 
 #[test]

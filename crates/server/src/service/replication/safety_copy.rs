@@ -142,14 +142,14 @@ pub(crate) fn finish(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd) {
     });
 }
 
-/// Gives the new copy its name. The largest earlier copy stays beside it if it is larger, because a master that restarts
-/// empty twice leaves little for the second copy.
+/// Gives the new copy its name. The previous copy stays beside it if it is larger, because a master that restarts empty
+/// twice leaves little for the second copy. For the same reason, it does not replace an earlier one of twice its size.
 fn install(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    let largest = path.with_added_extension("largest");
+    let earlier = path.with_added_extension("earlier");
     let size = |path: &Path| disk.size(path).unwrap_or(0);
-    if size(path) > size(&new) && size(path) > size(&largest) {
-        disk.rename(path, &largest)?;
+    if size(path) > size(&new) && 2 * size(path) > size(&earlier) {
+        disk.rename(path, &earlier)?;
     }
     disk.rename(&new, path)?;
     disk.sync_dir(parent(path))
