@@ -604,7 +604,7 @@ mod tests {
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
         attach_filter detach_filter allow_huge_pages advise_huge_pages split_huge_pages compaction_stalls
         is_in_memory allowed_cpus mappable_bytes freeze_receive_buffer
-        INHERITS_TCP_OPTIONS
+        INHERITS_TCP_OPTIONS allocate exchange
     }
 
     #[test]
