@@ -7,7 +7,7 @@ use russet::config::file::Role;
 
 use crate::sentinels::settled_master;
 use crate::world::{PORT, World};
-use crate::{ask, exchange};
+use crate::{ask, environment, exchange};
 
 const SAVE_POINTS: &str = "";
 const AOF: &str = "appendonly yes";
@@ -336,16 +336,23 @@ fn a_restored_volume_looks_like_a_crash_until_its_record_is_deleted() {
 /// A failover takes up to about three seconds, so the delays cover each of its steps.
 #[test]
 fn a_second_fault_at_any_step_loses_no_confirmed_write_without_a_copy() {
+    let groups = [(SAVE_POINTS, 1), (AOF, 2), (SAVE_POINTS, 2), (AOF, 1)];
+    for (persistence, replicas) in groups.into_iter().take(environment::seed_count(4) as usize) {
+        sweep_second_fault(persistence, replicas);
+    }
+}
+
+fn sweep_second_fault(persistence: &str, replicas: usize) {
     let faults = ["kill the master", "stop the master", "stop the replica", "kill a sentinel", "isolate the master"];
     for (seed, delay_ms) in (1..).zip((0..3000).step_by(250)) {
         for fault in faults {
-            let mut group = Group::with_unsaved_write(seed, SAVE_POINTS, 1, 3);
+            let mut group = Group::with_unsaved_write(seed, persistence, replicas, 3);
             group.crash_master();
             let client = group.send_write("new");
             group.world.run_for(delay_ms);
             let victim = match fault {
                 "stop the replica" => 1,
-                "kill a sentinel" => 2 + seed as usize % 3,
+                "kill a sentinel" => 1 + replicas + seed as usize % 3,
                 _ => 0,
             };
             if fault.starts_with("kill") {
@@ -353,7 +360,7 @@ fn a_second_fault_at_any_step_loses_no_confirmed_write_without_a_copy() {
             } else if fault.starts_with("stop") {
                 group.stop(victim);
             } else {
-                for other in 1..5 {
+                for other in 1..replicas + 4 {
                     group.world.cut(0, other);
                     group.world.cut(other, 0);
                 }
@@ -365,7 +372,8 @@ fn a_second_fault_at_any_step_loses_no_confirmed_write_without_a_copy() {
             group.world.heal();
             group.world.run_for(40_000);
             group.settle();
-            let case = format!("{fault} after {delay_ms} ms: {:#?}", group.world.said);
+            let case =
+                format!("{persistence}, {replicas} replicas, {fault} after {delay_ms} ms: {:#?}", group.world.said);
             assert!(!group.is_acknowledged(client) || group.have_all("new"), "{case}");
             // A sentinel that dies as the leader delays the next election by six minutes.
             let is_copied = fault == "kill a sentinel" && group.has_file_with(1, COPY, "confirmed");

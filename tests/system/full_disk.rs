@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::cluster_tool::harness::{Lab, RUSSET};
 use crate::server::evidence;
+use crate::upgrade::released_binary;
 use crate::wait::{TIMEOUT, wait_for, wait_until};
 use crate::{environment, info};
 
@@ -192,7 +193,8 @@ fn grow_nodes_conf(file_system: &str, size: &str) {
 
     let id: String = site.lab.call(0, "CLUSTER MYID");
     let references = ["RUSSET_TEST_REDIS_7", "RUSSET_TEST_REDIS_8_10"].map(environment::reference_server);
-    for (node, program) in (1..).zip(references.iter().flatten().map(String::as_str).chain([RUSSET])) {
+    let programs: Vec<String> = references.into_iter().chain([released_binary()]).flatten().collect();
+    for (node, program) in (1..).zip(programs.iter().map(String::as_str).chain([RUSSET])) {
         let dir = site.lab.dir.join(node.to_string());
         fs::create_dir(&dir).expect("a directory");
         fs::write(dir.join("nodes.conf"), &stored).expect("a copy");
