@@ -5,6 +5,7 @@ mod clients;
 mod differential;
 mod frameworks;
 mod interchange;
+mod older_replicas;
 mod sweep;
 
 #[path = "../support/client.rs"]

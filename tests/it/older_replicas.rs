@@ -8,6 +8,7 @@ const RUSSET_0_3: &str = "listening-port 7000 capa eof capa psync2 capa russet";
 const RUSSET_0_4: &str = "listening-port 7000 capa eof capa psync2 capa russet capa redis-8.12 capa timeseries";
 
 const SADDEX: &str = "SADDEX s EX 1000 MEMBERS 1 a";
+const LMOVEM: &str = "LMOVEM l m LEFT LEFT";
 const VAMANA: &str = "FT.CREATE v SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
 
 #[test]
@@ -83,6 +84,84 @@ fn a_chained_replica_is_disconnected_before_a_write_that_it_would_skip() {
         assert!(!node.is_connected("older"), "{}", stream.escape_ascii());
         assert_eq!(node.read_raw("older"), b"");
         assert_eq!(node.read_raw("current"), stream);
+    }
+}
+
+#[test]
+fn a_command_is_refused_only_beside_a_replica_that_is_not_known_to_have_it() {
+    let requests = ["HEXPIRE h 9 FIELDS 1 a", "HSETEX h EX 9 FIELDS 1 a 1", "BITOP ONE a b", "ARSET r 0 v", LMOVEM];
+    let redis_8 = &format!("{REDIS} capa rdb-channel-repl");
+    // The last number is that of the requests that are accepted.
+    let replicas = [
+        (REDIS, "10", 0),
+        (REDIS, "12", 1),
+        (redis_8, "10", 2),
+        (redis_8, "12", 3),
+        (redis_8, "14", 4),
+        (REDIS, "15", 5),
+        (&format!("{REDIS} version 8.1.0"), "17", 0),
+        (&format!("{REDIS} version 9.2.2"), "17", 2),
+        (RUSSET_0_3, "10", 5),
+    ];
+    for (options, assumed, accepted_count) in replicas {
+        let mut node = master_node();
+        node.ask(&format!("CONFIG SET replica-assumed-rdb-version {assumed}"));
+        attach(&mut node, "r", options);
+        for (index, request) in requests.iter().enumerate() {
+            let is_accepted = !node.ask(request).contains("a replica whose version lacks it");
+            assert_eq!(is_accepted, index < accepted_count, "{request} beside {options} and {assumed}");
+        }
+        assert!(node.is_connected("r"));
+    }
+}
+
+#[test]
+fn the_refusal_names_the_setting_that_ends_it() {
+    let mut node = master_node();
+    attach(&mut node, "r", REDIS);
+    assert!(node.ask(LMOVEM).contains("if it runs Redis 8.10 or later, set replica-assumed-rdb-version 15"));
+    node.ask("CONFIG SET replica-assumed-rdb-version 15");
+    node.advance_ms(1000);
+    assert!(!node.ask(LMOVEM).contains("replica"));
+}
+
+#[test]
+fn redis_7_4_receives_the_increment_of_an_expiring_field_without_hsetex() {
+    let mut node = master_node();
+    node.ask("CONFIG SET replica-assumed-rdb-version 12");
+    attach(&mut node, "r", REDIS);
+    for request in ["HSET h a 1", "HPEXPIREAT h 9999999999000 FIELDS 1 a"] {
+        node.ask(request);
+    }
+    node.read_raw("r");
+    node.ask("HINCRBYFLOAT h a 1.5");
+    let expected = commands(&["MULTI", "HSET h a 2.5", "HPEXPIREAT h 9999999999000 FIELDS 1 a", "EXEC"]);
+    assert_eq!(node.read_raw("r"), expected);
+}
+
+#[test]
+fn redis_7_is_not_forwarded_the_newer_commands_of_another_master() {
+    let streams = [
+        commands(&["MSETEX 1 a 1"]),
+        commands(&["XDELEX s IDS 1 1-0"]),
+        commands(&["XADD s KEEPREF 1-0 f v"]),
+        commands(&["XADD s IDMP p i 1-0 f v"]),
+        commands(&["HPEXPIREAT h 9999999999000 FIELDS 1 a"]),
+        commands(&["BITOP ONE a b"]),
+        commands(&["ZUNIONSTORE a 1 b AGGREGATE COUNT"]),
+        commands(&["VADD v VALUES 1 1 e"]),
+        commands(&["ARSET r 0 v"]),
+        commands(&[LMOVEM]),
+        restore_of("SADD s a"),
+    ];
+    for stream in streams {
+        let mut node = replica_node(&[]);
+        attach(&mut node, "redis", REDIS);
+        attach(&mut node, "russet", RUSSET_0_3);
+        receive_from_master(&mut node, &stream);
+        assert!(!node.is_connected("redis"), "{}", stream.escape_ascii());
+        assert_eq!(node.read_raw("redis"), b"");
+        assert_eq!(node.read_raw("russet"), stream);
     }
 }
 

@@ -8,8 +8,7 @@ pub use crate::keyspace::size_histograms::SizeHistograms;
 pub use crate::persistence::aof::successor::Successor;
 pub use crate::persistence::claims::lock_file::DeferredClaim;
 pub use crate::persistence::rdb::redis_8_12::{
-    COMMANDS_IN_RDB, FEATURES_FIELD, VERSION_REDIS_8_12, dump_with_blessing, features_field, is_intact_payload,
-    is_newer_payload,
+    COMMANDS_IN_RDB, FEATURES_FIELD, dump_with_blessing, features_field, is_intact_payload, is_newer_payload,
 };
 pub use crate::persistence::reserve::{Renewal, Reserve, Reserves, StateKind};
 pub use crate::persistence::workers::Workers;
@@ -26,4 +25,10 @@ pub mod cache_stats {
         Limit, configure, cron, metrics, note_absent_deletion, report, reset, set_inspecting,
     };
     pub use crate::keyspace::sizing::FACTORS;
+}
+
+/// The payload of DUMP in the types of Redis 7.0, which omit the expiry of fields.
+pub fn dump_for_redis_7_0(entry: crate::storage::EntryRef<'_>) -> Vec<u8> {
+    use crate::persistence::rdb::encode::{Form, dump_as};
+    dump_as(entry, Form::Redis70)
 }

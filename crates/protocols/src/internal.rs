@@ -2,7 +2,7 @@
 
 pub use crate::cluster::failback::FailbackFacts;
 pub use crate::cluster::replica_identity::ReplicaIdentity;
-pub use crate::replication::features::{Feature, FeatureSet};
+pub use crate::replication::features::{Feature, FeatureSet, rdb_version_to_assume};
 
 /// The frames of `repl-compression`.
 pub mod compression {

@@ -86,7 +86,7 @@ russet_core::workspace_methods! {
         fn set_capa_access_hints(self: &mut Self);
         fn set_capa_redis_8_12(self: &mut Self);
         fn set_capa_timeseries(self: &mut Self);
-        fn assess_features(self: &Self, assumes_redis_8_12: bool) -> Option<FeatureSet>;
+        fn assess_features(self: &Self, assumed_rdb_version: i32) -> Option<FeatureSet>;
         fn blocking_features(self: &Self, log: &Log) -> FeatureSet;
         fn missing_features(self: &Self) -> Option<FeatureSet>;
         fn set_missing_features(self: &mut Self, missing: Option<FeatureSet>);

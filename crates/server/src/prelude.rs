@@ -48,7 +48,7 @@ russet_core::workspace_methods! {
     }
     DataContextMethods for DataContext<'_> {
         fn check_replicas(self: &Self, feature: Feature, subject: &str) -> Result<(), CommandError>;
-        fn has_older_replica(self: &Self) -> bool;
+        fn has_replica_without(self: &Self, feature: Feature) -> bool;
         fn settings(self: &Self) -> &Settings;
     }
     MemoryMethods for Memory {

@@ -394,6 +394,7 @@ fn a_valkey_gets_its_snapshot_on_a_second_connection_and_asks_for_the_stream() {
 fn a_snapshot_connection_without_a_version_gets_the_format_of_its_valkey_replica() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("dual-channel-replication-enabled", "yes")]);
     let replicas = [("7001", "9.1.0", "VALKEY080"), ("7002", "8.1.0", "REDIS0010")];
+    node.ask("HSETEX hash EX 1000 FIELDS 1 field value");
     for (port, version, _) in replicas {
         let options = ["REPLCONF", "listening-port", port, "capa", "eof", "capa", "dual-channel", "version", version];
         send(&mut node, port, &options);
@@ -401,9 +402,7 @@ fn a_snapshot_connection_without_a_version_gets_the_format_of_its_valkey_replica
         assert_eq!(text(&mut node, port), "+OK +DUALCHANNELSYNC ");
     }
     for (port, version, signature) in replicas {
-        if version == "9.1.0" {
-            node.ask("HSETEX hash EX 1000 FIELDS 1 field value");
-        } else {
+        if version == "8.1.0" {
             node.ask("DEL hash");
         }
         let options = ["REPLCONF", "capa", "eof", "rdb-only", "1", "rdb-channel", "1", "listening-port", port];

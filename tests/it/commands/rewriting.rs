@@ -178,7 +178,7 @@ fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_acc
         "
         HSETEX h FIELDS 2 a 1 NX 2 NX EX 10 FNX -> HSETEX h FNX PXAT 1700000010000 FIELDS 2 a 1 NX 2
         HSETEX h NX FIELDS 1 a 2 ->
-        HSETEX h XX FIELDS 1 a 2 -> HSETEX h FIELDS 1 a 2
+        HSETEX h XX FIELDS 1 a 2 -> HSET h a 2
         HEXPIRE h 100 FIELDS 2 a NX NX -> HPEXPIREAT h 1700000100000 NX FIELDS 1 a
         HEXPIRE h 200 XX GT FIELDS 1 a -> HPEXPIREAT h 1700000200000 XX FIELDS 1 a
         HGETEX h FIELDS 1 a PERSIST -> HPERSIST h FIELDS 1 a
@@ -186,7 +186,7 @@ fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_acc
         ZADD g 5 a -> ZADD g 5 a
         GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
         XADD s 1-1 f v -> XADD s 1-1 f v
-        XDELEX s IDS 2 IDS 3-1 DELREF IDS 1 1-1 -> XDELEX s DELREF IDS 1 1-1
+        XDELEX s IDS 2 IDS 3-1 DELREF IDS 1 1-1 -> XDEL s 1-1
         XDELEX s IDS 1 2-1 IDS 1 1-1 ->
         HSETEX h FIELDS 1 a b FXX FIELDS 2 ->
         ",
@@ -200,5 +200,24 @@ fn removing_only_the_pending_entries_of_a_deleted_entry_is_propagated() {
     for request in ["XADD s 1-0 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "XDEL s 1-0", last] {
         node.ask(request);
     }
-    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof").pop().as_deref(), Some(last));
+    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof").pop().as_deref(), Some("XACK s g 1-0"));
+}
+
+#[test]
+fn newer_commands_are_propagated_in_an_equivalent_older_form() {
+    check_repeated(
+        "
+        MSETEX 2 a 1 b 2 NX -> MSET a 1 b 2
+        MSETEX 2 a 1 b 2 NX ->
+        MSETEX 2 a 1 b 2 EX 1 -> SET a 1 PXAT 1700000001000; SET b 2 PXAT 1700000001000
+        MSETEX 1 a 3 KEEPTTL -> SET a 3 KEEPTTL
+        XADD s KEEPREF MAXLEN 9 1-1 f v -> XADD s MAXLEN 9 1-1 f v
+        XADD s ACKED 2-* f v -> XADD s 2-0 f v
+        XADD s DELREF MAXLEN 9 3-0 f v -> XADD s DELREF MAXLEN 9 3-0 f v
+        XGROUP CREATE s g 0 -> XGROUP CREATE s g 0
+        XDELEX s ACKED IDS 1 1-1 ->
+        XDELEX s IDS 2 1-1 1-2 -> XDEL s 1-1
+        XTRIM s MAXLEN 1 KEEPREF -> XTRIM s MAXLEN 1
+        ",
+    );
 }

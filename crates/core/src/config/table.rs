@@ -471,7 +471,7 @@ directives! {
             "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
             /// Compress new replication connections with zstd, if both ends are Russet and enable it. `yes` and `lz4` mean `zstd`.
             "repl-compression" => repl_compression: ReplCompression = ReplCompression::No, MODIFIABLE;
-            /// RDB version that replicas other than Russet and Valkey read. 17 allows the data features of Redis 8.12.
+            /// RDB version of the oldest Redis replica, which decides the commands that are refused: 12 for Redis 7.4, 8.2 or 8.4, 13 for 8.6, 14 for 8.8, 15 for 8.10, 17 for 8.12.
             "replica-assumed-rdb-version" => replica_assumed_rdb_version: i32 = 10, MODIFIABLE, int(10, INT_MAX);
         }
     }

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use std::ops::Range;
 
 use russet_core::internal::{Headroom, change_ranges};
+use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
@@ -497,6 +498,10 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
         let name = String::from_utf8_lossy(&name).into_owned();
         return Err(CommandError::err(format!("BITOP {name} must be called with at least two source keys.")));
     }
+    let is_newer_operation = operation.needs_two() || operation == bitmap::Operation::One;
+    if is_newer_operation {
+        cx.check_replicas(Feature::BitOperations, "This operation of BITOP")?;
+    }
     let mut len = 0;
     for key in sources {
         match cx.db.lookup_read(key) {
@@ -508,6 +513,9 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     let strings: SmallVec<[_; 4]> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
     let result = Shared::new(russet_core::internal::combine_bits(operation, &strings));
     drop(strings);
+    if is_newer_operation {
+        cx.propagation.note_feature(Feature::BitOperations);
+    }
     let destination = cx.argv[2];
     if result.is_empty() {
         store_empty_result(cx, destination);

@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use russet_core::internal::{TEMPLATE_RESTORE, has_sized_cells, restore_template};
-use russet_data::internal::{is_intact_payload, is_newer_payload};
+use russet_data::internal::{dump_for_redis_7_0, is_intact_payload, is_newer_payload};
 use russet_protocols::internal::Feature;
 
 use crate::config::RdbVersionCheck;
 use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
-use crate::persistence::rdb::{decode, encode, module, sliced_dump};
+use crate::persistence::rdb::{VERSION_VALKEY, code, decode, encode, module, sliced_dump, version_of};
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
@@ -19,10 +19,12 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::module::TOO_LARGE;
 use crate::storage::{EntryRef, Object, OwnedEntry, Type, Value};
-use crate::types::hash::next_field_expiry;
+use crate::types::hash::{HashRef, next_field_expiry};
 
+use super::array::ARRAYS;
 use super::sketch::{MemoryLimit, count_min::CELL_SIZES};
-use super::subkey_expiry::MEMBER_EXPIRY;
+use super::subkey_expiry::{FIELD_EXPIRY, MEMBER_EXPIRY};
+use super::vectors::VECTOR_SETS;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
@@ -195,12 +197,86 @@ fn feature_of_value(entry: EntryRef<'_>) -> Option<ValueFeature> {
     if entry.value_type() == Type::Set && next_field_expiry(entry).is_some() {
         return Some(ValueFeature { feature: Feature::MemberExpiry, subject: MEMBER_EXPIRY });
     }
+    if has_expiring_fields(entry) {
+        return Some(ValueFeature { feature: Feature::FieldExpiry, subject: FIELD_EXPIRY });
+    }
+    if entry.value_type() == Type::Array {
+        return Some(ValueFeature { feature: Feature::Arrays, subject: ARRAYS });
+    }
+    if entry.value_type() == Type::VectorSet {
+        return Some(ValueFeature { feature: Feature::VectorSets, subject: VECTOR_SETS });
+    }
     if let Value::Object(Object::Module(value)) = entry.value()
         && has_sized_cells(&**value)
     {
         return Some(ValueFeature { feature: Feature::CountMinCellSize, subject: CELL_SIZES });
     }
     None
+}
+
+fn has_expiring_fields(entry: EntryRef<'_>) -> bool {
+    entry.value_type() == Type::Hash && next_field_expiry(entry).is_some()
+}
+
+/// The feature that a replica needs in order to read a payload. None if Redis 7.0 reads it.
+fn feature_of_payload(payload: &[u8]) -> Option<Feature> {
+    let kind = *payload.first()?;
+    let footer = payload.last_chunk::<10>()?;
+    let version = u16::from_le_bytes([footer[0], footer[1]]);
+    // Redis has another meaning for this type byte.
+    if kind == code::HASH_2 || version >= VERSION_VALKEY {
+        return Some(Feature::ValkeyPayload);
+    }
+    match version.max(version_of(kind)) {
+        ..=10 => None,
+        11 => Some(Feature::Payload11),
+        12 => Some(Feature::Payload12),
+        13..=15 => Some(Feature::Payload15),
+        16.. => Some(Feature::Payload17),
+    }
+}
+
+/// How RESTORE propagates its value. A replica may accept the value, but not the client's payload.
+#[derive(Default)]
+struct Propagated {
+    /// The payload that replaces the client's.
+    payload: Option<Vec<u8>>,
+    /// The expiring fields of a hash, if `payload` omits their times: Redis and Valkey share no format for those.
+    field_expiries: Vec<(Vec<u8>, i64)>,
+    /// What a replica needs in order to read the payload that it receives.
+    feature: Option<Feature>,
+}
+
+impl Propagated {
+    fn choose(cx: &mut DataContext<'_>, payload: &[u8], entry: EntryRef<'_>) -> Result<Propagated, CommandError> {
+        let feature = feature_of_payload(payload);
+        let mut propagated = Propagated { feature, ..Propagated::default() };
+        if feature.is_some_and(|feature| cx.has_replica_without(feature)) {
+            let older = if has_expiring_fields(entry) {
+                for field in HashRef::of(entry).into_iter().flat_map(|hash| hash.iter()) {
+                    let Some(at) = field.expire_at else { continue };
+                    propagated.field_expiries.push((field.name.as_bytes(&mut itoa::Buffer::new()).to_vec(), at));
+                }
+                dump_for_redis_7_0(entry)
+            } else {
+                encode::dump_widely(entry)
+            };
+            propagated.feature = feature_of_payload(&older);
+            propagated.payload = Some(older);
+        } else if is_newer_payload(payload) && cx.propagates() {
+            // An earlier release of Russet rejects this version, or the blessing in the payload.
+            let older = encode::dump(entry);
+            // A replica forwards its master's request unchanged.
+            if !cx.is_repeated() {
+                propagated.feature = feature_of_payload(&older);
+            }
+            propagated.payload = Some(older);
+        }
+        if let Some(feature) = propagated.feature {
+            cx.check_replicas(feature, "The RDB version that this value needs")?;
+        }
+        Ok(propagated)
+    }
 }
 
 fn restore(cx: &mut DataContext<'_>) -> CommandResult {
@@ -253,8 +329,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some(ValueFeature { feature, subject }) = value_feature {
         cx.check_replicas(feature, subject)?;
     }
-    // A replica accepts the value, but perhaps not the version of this payload or the blessing in it.
-    let older_payload = (is_newer_payload(payload) && cx.propagates()).then(|| encode::dump(entry.read()));
+    let propagated = Propagated::choose(cx, payload, entry.read())?;
     if options.replace && cx.db.peek(key).is_some_and(|old| old.is_blessed()) {
         entry.edit().set_blessed(true);
     }
@@ -280,15 +355,21 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some(ValueFeature { feature, .. }) = value_feature {
         cx.propagation.note_feature(feature);
     }
+    if let Some(feature) = propagated.feature {
+        cx.propagation.note_feature(feature);
+    }
     let at = if options.absolute { None } else { expire.map(|at| at.to_string()) };
-    if at.is_some() || older_payload.is_some() {
+    if at.is_some() || propagated.payload.is_some() {
         let mut argv = cx.argv.to_vec();
-        argv[3] = older_payload.as_deref().unwrap_or(payload);
+        argv[3] = propagated.payload.as_deref().unwrap_or(payload);
         if let Some(at) = &at {
             argv[2] = at.as_bytes();
             argv.push(b"ABSTTL");
         }
         cx.propagate_as(&argv);
+        for (name, at) in &propagated.field_expiries {
+            cx.propagate_as(&[b"HPEXPIREAT", key, at.to_string().as_bytes(), b"FIELDS", b"1", name]);
+        }
         if arrives_blessed {
             cx.propagate_as(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
         }

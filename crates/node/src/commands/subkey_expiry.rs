@@ -48,6 +48,8 @@ pub(super) const MEMBERS: Subkeys = Subkeys {
 
 /// The name of the feature in the error for an older replica.
 pub(super) const MEMBER_EXPIRY: &str = "Expiry of set members";
+/// Likewise for hashes.
+pub(super) const FIELD_EXPIRY: &str = "The expiry of hash fields";
 
 /// The unit of a time argument, and whether the time is relative or absolute.
 #[derive(Clone, Copy)]
@@ -184,6 +186,8 @@ impl Subkeys {
         let seed = cx.db.keyspace().hash_seed();
         if self.type_ == Type::Set && !past {
             cx.check_replicas(Feature::MemberExpiry, MEMBER_EXPIRY)?;
+        } else if !past {
+            cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
         }
         cx.db.expire_fields(key, names.iter().copied());
         let mut answers = vec![-2; names.len()];

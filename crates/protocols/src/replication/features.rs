@@ -1,8 +1,10 @@
 //! The data features that some replicas lack. Such a replica skips a write that uses the feature, but acknowledges it,
 //! so it looks healthy and can be promoted.
 //!
+//! A write that has an equivalent older form of about the same size is propagated in that form instead.
+//!
 //! When you add a feature:
-//! - State in `Replica::assess_features` which replicas lack it.
+//! - State in `Feature::since` or `Replica::assess_features` which replicas lack it.
 //! - Recognize its writes in `Feature::of_write`. If their arguments do not reveal the feature, their handler calls
 //!   `Propagation::note_feature` instead.
 //! - Call `DataContext::check_replicas` in the commands that introduce it into the data.
@@ -12,6 +14,43 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::base::commit::ReplOffset;
+
+/// A major and a minor version.
+pub type Release = (u32, u32);
+
+const REDIS_8_0: Release = (8, 0);
+pub(super) const REDIS_8_12: Release = (8, 12);
+/// The values of `replica-assumed-rdb-version`, newest first, each with the release that it stands for if the replica
+/// has shown that it is Redis 8. Redis 8.0 writes version 12 too, but needs no setting.
+const ASSUMED_RELEASES: [(i32, Release); 5] =
+    [(17, REDIS_8_12), (15, (8, 10)), (14, (8, 8)), (13, (8, 6)), (12, (8, 2))];
+
+/// The value of `replica-assumed-rdb-version` that describes replicas of this Redis release. None if no value allows
+/// more commands than the default without allowing too many.
+pub fn rdb_version_to_assume(release: Release) -> Option<i32> {
+    if release == (7, 4) {
+        return Some(12);
+    }
+    ASSUMED_RELEASES.into_iter().find(|(_, first)| release >= *first).map(|(version, _)| version)
+}
+
+/// The oldest release that a Redis replica can have. Only Redis 8 offers an RDB channel.
+pub(super) fn oldest_redis_release(assumed_rdb_version: i32, offers_rdb_channel: bool) -> Release {
+    if assumed_rdb_version == 12 && !offers_rdb_channel {
+        return (7, 4);
+    }
+    match ASSUMED_RELEASES.into_iter().find(|(version, _)| assumed_rdb_version >= *version) {
+        Some((_, release)) => release,
+        None if offers_rdb_channel => REDIS_8_0,
+        None => (7, 0),
+    }
+}
+
+/// The first release of each server that has a feature; None if no release has it.
+struct Since {
+    redis: Option<Release>,
+    valkey: Option<Release>,
+}
 
 /// A feature whose writes an older replica would skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,10 +69,46 @@ pub enum Feature {
     TimeSeriesOrSuggestions,
     /// What the search catalog of Russet 0.3.0 lacks, such as synonyms, dictionaries and `LANGUAGE_FIELD`.
     SearchExtensions,
+    /// The expiry of hash fields.
+    FieldExpiry,
+    /// HSETEX, which came later than `FieldExpiry`.
+    Hsetex,
+    /// Vector sets.
+    VectorSets,
+    /// `DIFF`, `DIFF1`, `ANDOR` and `ONE` in BITOP.
+    BitOperations,
+    /// `KEEPREF`, `DELREF` and `ACKED` in XADD and XTRIM.
+    TrimReferences,
+    /// XDELEX and XACKDEL. Russet only forwards them; its own are propagated as XDEL and XACK.
+    Xdelex,
+    /// MSETEX. Russet only forwards it; its own is propagated as MSET or SET.
+    Msetex,
+    /// XCFGSET, and `IDMP` and `IDMPAUTO` in XADD.
+    StreamIdempotency,
+    /// XIDMPRECORD, which came later than `StreamIdempotency`.
+    Xidmprecord,
+    /// XNACK.
+    Xnack,
+    /// Arrays.
+    Arrays,
+    /// `AGGREGATE COUNT` in ZUNIONSTORE and ZINTERSTORE.
+    AggregateCount,
+    /// LMOVEM and BLMOVEM.
+    Lmovem,
+    /// A payload of RESTORE with the RDB version 11.
+    Payload11,
+    /// A payload with the version 12.
+    Payload12,
+    /// A payload with a version from 13 to 15.
+    Payload15,
+    /// A payload with a later version of Redis.
+    Payload17,
+    /// A payload in the format of Valkey 9.
+    ValkeyPayload,
 }
 
 impl Feature {
-    const ALL: [Feature; 7] = [
+    const ALL: [Feature; 25] = [
         Feature::MemberExpiry,
         Feature::BlessedKeys,
         Feature::CountMinCellSize,
@@ -41,6 +116,24 @@ impl Feature {
         Feature::VectorOptions,
         Feature::TimeSeriesOrSuggestions,
         Feature::SearchExtensions,
+        Feature::FieldExpiry,
+        Feature::Hsetex,
+        Feature::VectorSets,
+        Feature::BitOperations,
+        Feature::TrimReferences,
+        Feature::Xdelex,
+        Feature::Msetex,
+        Feature::StreamIdempotency,
+        Feature::Xidmprecord,
+        Feature::Xnack,
+        Feature::Arrays,
+        Feature::AggregateCount,
+        Feature::Lmovem,
+        Feature::Payload11,
+        Feature::Payload12,
+        Feature::Payload15,
+        Feature::Payload17,
+        Feature::ValkeyPayload,
     ];
 
     /// The name in INFO and in the log.
@@ -53,13 +146,75 @@ impl Feature {
             Feature::VectorOptions => "vector-options",
             Feature::TimeSeriesOrSuggestions => "time-series-or-suggestions",
             Feature::SearchExtensions => "search-extensions",
+            Feature::FieldExpiry => "field-expiry",
+            Feature::Hsetex => "hsetex",
+            Feature::VectorSets => "vector-sets",
+            Feature::BitOperations => "bit-operations",
+            Feature::TrimReferences => "trim-references",
+            Feature::Xdelex => "xdelex",
+            Feature::Msetex => "msetex",
+            Feature::StreamIdempotency => "stream-idempotency",
+            Feature::Xidmprecord => "xidmprecord",
+            Feature::Xnack => "xnack",
+            Feature::Arrays => "arrays",
+            Feature::AggregateCount => "aggregate-count",
+            Feature::Lmovem => "lmovem",
+            Feature::Payload11 => "payload-11",
+            Feature::Payload12 => "payload-12",
+            Feature::Payload15 => "payload-15",
+            Feature::Payload17 => "payload-17",
+            Feature::ValkeyPayload => "valkey-payload",
         }
+    }
+
+    /// The first releases of Redis and Valkey that have the feature. None for the features that Russet's replicas
+    /// announce by a capability; every Russet has the others.
+    fn since(self) -> Option<Since> {
+        let (redis, valkey) = match self {
+            Feature::MemberExpiry
+            | Feature::BlessedKeys
+            | Feature::CountMinCellSize
+            | Feature::CountMinDecrement
+            | Feature::VectorOptions
+            | Feature::TimeSeriesOrSuggestions
+            | Feature::SearchExtensions => return None,
+            Feature::Payload11 => (Some((7, 2)), Some((7, 2))),
+            Feature::FieldExpiry => (Some((7, 4)), Some((9, 0))),
+            Feature::Payload12 => (Some((7, 4)), None),
+            Feature::Hsetex => (Some((8, 0)), Some((9, 0))),
+            Feature::VectorSets => (Some((8, 0)), None),
+            Feature::BitOperations | Feature::TrimReferences => (Some((8, 2)), None),
+            Feature::Xdelex => (Some((8, 2)), Some((9, 2))),
+            Feature::Msetex => (Some((8, 4)), Some((9, 1))),
+            Feature::StreamIdempotency => (Some((8, 6)), None),
+            Feature::Xidmprecord | Feature::Xnack | Feature::Arrays | Feature::AggregateCount => (Some((8, 8)), None),
+            Feature::Lmovem | Feature::Payload15 => (Some((8, 10)), None),
+            Feature::Payload17 => (Some(REDIS_8_12), None),
+            Feature::ValkeyPayload => (None, Some((9, 0))),
+        };
+        Some(Since { redis, valkey })
+    }
+
+    /// What the operator can set if a Redis replica has the feature, although its handshake does not show that.
+    pub fn advice_for_redis(self) -> Option<String> {
+        let release = match self.since() {
+            Some(since) => since.redis?,
+            None if self == Feature::TimeSeriesOrSuggestions => return None,
+            None => REDIS_8_12,
+        };
+        if release == REDIS_8_0 {
+            return Some("if it runs Redis 8, set repl-rdb-channel yes on it".to_owned());
+        }
+        let (major, minor) = release;
+        let version = rdb_version_to_assume(release)?;
+        Some(format!("if it runs Redis {major}.{minor} or later, set replica-assumed-rdb-version {version}"))
     }
 
     /// The feature that a command of the replication stream needs, as far as its arguments reveal it.
     #[inline]
     pub fn of_write(argv: &[&[u8]]) -> Option<Feature> {
         const MEMBER_EXPIRY: [&str; 6] = ["saddex", "sexpire", "sexpireat", "spexpire", "spexpireat", "spersist"];
+        const FIELD_EXPIRY: [&str; 5] = ["hexpire", "hexpireat", "hpexpire", "hpexpireat", "hpersist"];
         let name = *argv.first()?;
         let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         let has_prefix = |prefix: &[u8]| name.get(..prefix.len()).is_some_and(|head| head.eq_ignore_ascii_case(prefix));
@@ -68,6 +223,7 @@ impl Feature {
             return None;
         }
         match name[0].to_ascii_lowercase() {
+            b'a' if has_prefix(b"ar") => Some(Feature::Arrays),
             b'b' if is("bless") => Some(Feature::BlessedKeys),
             b'c' if is("cms.initbydim") || is("cms.initbyprob") => {
                 // The only option after the key and the two dimensions is CELL_SIZE.
@@ -81,8 +237,16 @@ impl Feature {
                 has_decrement.then_some(Feature::CountMinDecrement)
             }
             b'f' if has_prefix(b"ft.sug") => Some(Feature::TimeSeriesOrSuggestions),
+            b'h' if is("hsetex") => Some(Feature::Hsetex),
+            b'h' if FIELD_EXPIRY.into_iter().any(is) => Some(Feature::FieldExpiry),
+            b'l' if is("lmovem") => Some(Feature::Lmovem),
+            b'm' if is("msetex") => Some(Feature::Msetex),
             b's' if MEMBER_EXPIRY.into_iter().any(is) => Some(Feature::MemberExpiry),
             b't' if has_prefix(b"ts.") => Some(Feature::TimeSeriesOrSuggestions),
+            b'x' if is("xdelex") || is("xackdel") => Some(Feature::Xdelex),
+            b'x' if is("xcfgset") => Some(Feature::StreamIdempotency),
+            b'x' if is("xidmprecord") => Some(Feature::Xidmprecord),
+            b'x' if is("xnack") => Some(Feature::Xnack),
             _ => None,
         }
     }
@@ -91,6 +255,8 @@ impl Feature {
 /// A set of features. It is displayed as their names, joined by `+`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FeatureSet(u32);
+
+const _: () = assert!(Feature::ALL.len() <= u32::BITS as usize);
 
 impl FeatureSet {
     pub const EMPTY: FeatureSet = FeatureSet(0);
@@ -104,6 +270,27 @@ impl FeatureSet {
     /// The features that a replica announces with `REPLCONF capa timeseries`.
     pub(crate) const CAPA_TIMESERIES: FeatureSet =
         FeatureSet::EMPTY.with(Feature::TimeSeriesOrSuggestions).with(Feature::SearchExtensions);
+
+    /// The features that this release of Redis lacks, of those that no capability announces.
+    pub(super) fn missing_in_redis(release: Release) -> FeatureSet {
+        FeatureSet::missing_in(release, |since| since.redis)
+    }
+
+    /// Likewise for Valkey.
+    pub(super) fn missing_in_valkey(release: Release) -> FeatureSet {
+        FeatureSet::missing_in(release, |since| since.valkey)
+    }
+
+    fn missing_in(release: Release, first_release: fn(Since) -> Option<Release>) -> FeatureSet {
+        let mut missing = FeatureSet::EMPTY;
+        for feature in Feature::ALL {
+            let Some(since) = feature.since() else { continue };
+            if first_release(since).is_none_or(|first| release < first) {
+                missing.insert(feature);
+            }
+        }
+        missing
+    }
 
     #[must_use]
     pub const fn with(self, feature: Feature) -> FeatureSet {

@@ -16,7 +16,7 @@ use crate::base::time::MonoTime;
 
 use super::compression::sender::Sender;
 use super::compression::snapshot::SnapshotCompressor;
-use super::features::FeatureSet;
+use super::features::{FeatureSet, REDIS_8_12, oldest_redis_release};
 use super::log::Log;
 use super::master_link::Offers;
 use super::spool::SpoolReader;
@@ -223,18 +223,23 @@ impl Replica {
     /// The features that the replica lacks, according to its handshake. None if no server applies the stream of this
     /// connection.
     ///
-    /// Redis announces neither its version nor its modules. The caller decides on the version, and the modules are
-    /// assumed to be loaded.
-    pub(crate) fn assess_features(&self, assumes_redis_8_12: bool) -> Option<FeatureSet> {
+    /// Redis announces neither its version nor its modules. It counts as the oldest release that fits its handshake and
+    /// `assumed_rdb_version`, and the modules are assumed to be loaded.
+    pub(crate) fn assess_features(&self, assumed_rdb_version: i32) -> Option<FeatureSet> {
         let is_snapshot_only = self.rdb_only || matches!(self.channel, Channel::Snapshot(_));
         // A server uses SYNC only after PSYNC has failed. Unlike `redis-cli --replica`, it has then announced PSYNC2.
         let is_tool = self.uses_sync && !self.capa_psync2;
         if is_snapshot_only || is_tool {
             return None;
         }
-        let has_redis_8_12 = self.capa_redis_8_12 || (self.is_redis() && assumes_redis_8_12);
+        let redis_release = oldest_redis_release(assumed_rdb_version, self.capa_rdb_channel);
+        let has_redis_8_12 = self.capa_redis_8_12 || (self.is_redis() && redis_release >= REDIS_8_12);
         let has_timeseries = self.capa_timeseries || self.is_redis();
-        let mut missing = FeatureSet::EMPTY;
+        let mut missing = match self.version {
+            _ if self.capa_russet => FeatureSet::EMPTY,
+            Some([major, minor, _]) => FeatureSet::missing_in_valkey((major, minor)),
+            None => FeatureSet::missing_in_redis(redis_release),
+        };
         if !has_redis_8_12 {
             missing = missing.union(FeatureSet::CAPA_REDIS_8_12);
         }

@@ -66,9 +66,9 @@ impl DataContext<'_> {
         self.older_replicas.check(feature, subject)
     }
 
-    /// Could a replica lack a recent command? That is assumed of Redis and Valkey, whose versions are unknown.
-    pub(crate) fn has_older_replica(&self) -> bool {
-        !self.older_replicas.known.is_empty()
+    /// Does a replica lack `feature`?
+    pub(crate) fn has_replica_without(&self, feature: Feature) -> bool {
+        self.older_replicas.known.values().any(|replica| replica.missing.contains(feature))
     }
 
     /// The key names that the client may see in the selected database. None if it may see all.

@@ -47,11 +47,10 @@ impl OlderReplicas {
         };
         let address = &replica.address;
         let problem = format!("{subject} cannot be used while this server has a replica whose version lacks");
-        let message = match feature {
-            Feature::TimeSeriesOrSuggestions => format!("{problem} them. Upgrade {address}"),
-            _ => format!(
-                "{problem} it. Upgrade {address}; if it runs Redis 8.12 or later, set replica-assumed-rdb-version 17"
-            ),
+        let pronoun = if feature == Feature::TimeSeriesOrSuggestions { "them" } else { "it" };
+        let message = match feature.advice_for_redis() {
+            Some(advice) => format!("{problem} {pronoun}. Upgrade {address}; {advice}"),
+            None => format!("{problem} {pronoun}. Upgrade {address}"),
         };
         Err(CommandError::err(message))
     }

@@ -149,7 +149,7 @@ pub(crate) fn dump_snapshot(type_: Type, value: &dyn ModuleValue) -> Vec<u8> {
     with_footer(out, version_of(code::MODULE_2))
 }
 
-fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
+pub(crate) fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
     let kind = kind_of(entry, form);
     let mut out = vec![kind];
     value(&mut out, entry, kind, Compression::Lzf);

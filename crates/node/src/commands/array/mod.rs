@@ -3,6 +3,8 @@
 mod grep;
 mod read;
 
+use russet_protocols::internal::Feature;
+
 use crate::base::number::parse_i64;
 use crate::keyspace::{Db, Notify};
 use crate::prelude::*;
@@ -13,6 +15,9 @@ use crate::storage::Type;
 use crate::storage::array::{Array, INDEX_MAX, SliceLimits, TEXT_BYTES_MAX};
 use crate::types::array;
 use crate::types::stream::parse_part;
+
+/// The name of the feature in the error for an older replica.
+pub(super) const ARRAYS: &str = "The array type";
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -175,6 +180,7 @@ fn write<R>(
     event: &'static str,
     write: impl FnOnce(&mut Array, SliceLimits) -> Result<R, CommandError>,
 ) -> Result<R, CommandError> {
+    cx.check_replicas(Feature::Arrays, ARRAYS)?;
     let key = cx.argv[1];
     let limits = array::limits(cx.config);
     let written = match cx.db.lookup_write(key) {
@@ -257,6 +263,7 @@ fn arring(cx: &mut DataContext<'_>) -> CommandResult {
 fn arseek(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let next = parse_part(cx.argv[2]).ok_or(CommandError::err(BAD_INDEX))?;
+    cx.check_replicas(Feature::Arrays, ARRAYS)?;
     let found = match cx.db.lookup_write(key) {
         None => false,
         Some(mut entry) => {
@@ -278,6 +285,7 @@ fn delete(
     event: &'static str,
     remove: impl FnOnce(&mut Array, SliceLimits) -> u64,
 ) -> CommandResult {
+    cx.check_replicas(Feature::Arrays, ARRAYS)?;
     let key = cx.argv[1];
     let limits = array::limits(cx.config);
     let (removed, is_empty) = match cx.db.lookup_write(key) {

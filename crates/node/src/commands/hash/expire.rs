@@ -3,13 +3,16 @@
 use std::borrow::Cow;
 
 use russet_core::internal::TemplateRange;
+use russet_protocols::internal::Feature;
 
 use crate::base::number;
 use crate::base::shown::shown;
+use crate::commands::subkey_expiry::FIELD_EXPIRY;
 use crate::commands::subkey_expiry::{
     Condition, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -347,6 +350,7 @@ fn hpexpireat(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
+    cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
     FIELDS.reply_persisted(cx)
 }
 
@@ -359,6 +363,9 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     let expire_at = unit.map(|unit| FIELDS.parse_time(cx, unit, argv[3], "hgetex")).transpose()?;
     let fields_at = 2 + usize::from(is_persist) + 2 * usize::from(unit.is_some());
     let names = FIELDS.parse_counted(argv, fields_at)?;
+    if is_persist || expire_at.is_some_and(|at| !is_past(cx, at)) {
+        cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
+    }
     cx.db.expire_fields(key, names.iter().copied());
     if is_persist || expire_at.is_some() {
         cx.db.change_hash(key, hash::make_expirable);
@@ -462,8 +469,13 @@ impl<'a> SetEx<'a> {
         Err(CommandError::Arity("hsetex".into()))
     }
 
-    /// Propagates the request in the form that every server accepts, with an absolute time.
+    /// Propagates the request as HSET if it sets no expiry and keeps none. Otherwise it gets the form that every server
+    /// with HSETEX accepts, with an absolute time.
     fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
+        if matches!(self.ttl, FieldTtl::Clear) {
+            cx.propagate_as(&[&[b"HSET", key], self.pairs].concat());
+            return;
+        }
         let mut time = itoa::Buffer::new();
         let mut count = itoa::Buffer::new();
         let mut argv: Vec<&[u8]> = vec![b"HSETEX", key];
@@ -511,6 +523,9 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let past = matches!(request.ttl, FieldTtl::At(at) if is_past(cx, at));
     let ttl = if past { FieldTtl::Clear } else { request.ttl };
+    if !matches!(ttl, FieldTtl::Clear) {
+        cx.check_replicas(Feature::Hsetex, "HSETEX with a time or KEEPTTL")?;
+    }
     let limits = limits(cx);
     let seed = cx.db.keyspace().hash_seed();
     let templates = TemplateRange::for_writes(cx.config);

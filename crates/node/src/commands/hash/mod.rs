@@ -5,6 +5,7 @@ mod import;
 mod read;
 
 use russet_core::internal::{TEMPLATE_HMSET, TemplateRange, restore_template};
+use russet_protocols::internal::Feature;
 
 use crate::base::long_double::LongDouble;
 use crate::base::number;
@@ -314,7 +315,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     }
     cx.db.expire_fields(key, [name]);
     let field = lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name));
-    let expires = field.is_some_and(|field| field.expire_at.is_some());
+    let expire_at = field.and_then(|field| field.expire_at);
     let old = match field.map(|field| field.value) {
         None => LongDouble::from_i64(0),
         Some(Element::Int(number)) => LongDouble::from_i64(number),
@@ -324,14 +325,20 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     if !new.is_finite() {
         return Err(CommandError::err("increment would produce NaN or Infinity"));
     }
+    if expire_at.is_some() {
+        cx.check_replicas(Feature::FieldExpiry, super::subkey_expiry::FIELD_EXPIRY)?;
+    }
     let text = new.format();
     set_one(cx, text.as_bytes(), "hincrbyfloat")?;
     cx.reply.bulk(text.as_bytes());
-    if expires {
+    if expire_at.is_some() && !cx.has_replica_without(Feature::Hsetex) {
         cx.propagate_as(&[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", name, text.as_bytes()]);
     } else {
         // Propagate as HSET, which also works on servers without field expiration.
         cx.propagate_as(&[b"HSET", key, name, text.as_bytes()]);
+        if let Some(at) = expire_at {
+            cx.propagate_as(&[b"HPEXPIREAT", key, at.to_string().as_bytes(), b"FIELDS", b"1", name]);
+        }
     }
     Ok(Outcome::Done)
 }

@@ -1,5 +1,7 @@
 //! Commands that move elements between lists or within one list, including the blocking forms.
 
+use russet_protocols::internal::Feature;
+
 use crate::keyspace::Notify;
 use crate::prelude::*;
 use crate::resp::CommandError;
@@ -372,6 +374,7 @@ fn move_many(
     quantity: Quantity,
     push_order: PushOrder,
 ) -> Result<Option<usize>, CommandError> {
+    cx.check_replicas(Feature::Lmovem, "LMOVEM")?;
     let count = match (route.available(cx)?, quantity) {
         (None, _) => return Ok(None),
         (Some(len), Quantity::Exactly(count)) if len < count => return Ok(None),

@@ -1,5 +1,7 @@
 //! Adding stream entries, and the records that make XADD idempotent.
 
+use russet_protocols::internal::Feature;
+
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
 use crate::prelude::*;
@@ -255,6 +257,10 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     let now = cx.now.0;
     let limits = node_limits(cx);
     let options = AddOptions::parse(cx.argv, is_repeated)?;
+    options.trim.check_replicas(cx)?;
+    if options.idempotency_key.is_some() {
+        cx.check_replicas(Feature::StreamIdempotency, "XADD with IDMP or IDMPAUTO")?;
+    }
     let pairs = &cx.argv[options.id_at + 1..];
     let idempotency_key = options.idempotency_key.map(|idempotency_key| {
         let id = idempotency_key.id.map_or_else(|| stream::content_id(pairs), <[u8]>::to_vec);
@@ -293,7 +299,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
         propagate_settings_before_first_record(cx, key);
     }
     let mut argv = Vec::new();
-    if cx.propagates() && (options.trim.depends_on_nodes() || !matches!(options.id, RequestedId::Exact(_))) {
+    if cx.propagates() && (options.trim.is_rewritten() || !matches!(options.id, RequestedId::Exact(_))) {
         argv = trim::owned(cx.argv);
         if !matches!(options.id, RequestedId::Exact(_)) {
             argv[options.id_at] = id.to_string().into_bytes();
@@ -313,7 +319,9 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
         trimmed.count
     })?;
     let trimmed = trimmed.unwrap_or(0);
+    options.trim.note_feature(cx);
     if idempotency_key.is_some() {
+        cx.propagation.note_feature(Feature::StreamIdempotency);
         record_extended_features(cx);
         cx.db.note_idempotency_record(key);
     }
@@ -324,7 +332,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some((producer, name)) = &idempotency_key
         && is_new_stream
         && !is_repeated
-        && !cx.has_older_replica()
+        && !cx.has_replica_without(Feature::Xidmprecord)
     {
         // The settings must follow the stream's creation, and precede its first record.
         let id = id.to_string();
@@ -335,7 +343,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             cx.propagate_as(&[b"XTRIM", key, b"MAXLEN", b"0"]);
         }
     } else if !argv.is_empty() {
-        trim::propagate_owned(cx, &argv);
+        options.trim.propagate(cx, &argv);
     }
     reply_id(&mut cx.reply, id);
     Ok(Outcome::Done)
@@ -374,10 +382,10 @@ fn find_duplicate(
 }
 
 /// A stream's copies start with their own servers' `stream-idmp-*`. They get this server's settings only once those
-/// matter, and not if a replica may lack XCFGSET: it would discard the whole transaction.
+/// matter.
 fn propagate_settings_before_first_record(cx: &mut DataContext<'_>, key: &[u8]) {
     let has_records = cx.db.view(key).and_then(stream::read).is_some_and(Stream::has_idempotency_records);
-    if !has_records && !cx.has_older_replica() {
+    if !has_records {
         propagate_settings(cx, key);
     }
 }
@@ -418,6 +426,7 @@ fn xidmprecord(cx: &mut DataContext<'_>) -> CommandResult {
         Some(known) if known == entry => {}
         Some(_) => return Err(CommandError::err("IID already exists for this producer with a different stream ID")),
         None => {
+            cx.check_replicas(Feature::Xidmprecord, "XIDMPRECORD")?;
             propagate_settings_before_first_record(cx, key);
             cx.propagate_as(cx.argv);
             change(&mut cx.db, key, |stream| {
@@ -462,6 +471,7 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
     if duration.is_none() && maxsize.is_none() {
         return Err(CommandError::err("At least one parameter must be specified"));
     }
+    cx.check_replicas(Feature::StreamIdempotency, "XCFGSET")?;
     let is_changed = change(&mut cx.db, key, |stream| {
         let new = (duration.unwrap_or(stream.idmp_duration), maxsize.unwrap_or(stream.idmp_maxsize));
         if new == (stream.idmp_duration, stream.idmp_maxsize) {
@@ -477,9 +487,7 @@ fn xcfgset(cx: &mut DataContext<'_>) -> CommandResult {
         cx.db.count_changes(1);
     }
     // A copy may have other settings, even if nothing has changed here.
-    if is_changed == Some(true) || !cx.has_older_replica() {
-        propagate_settings(cx, key);
-    }
+    propagate_settings(cx, key);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

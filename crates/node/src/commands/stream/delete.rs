@@ -1,11 +1,13 @@
 //! Deleting entries by ID and by trimming.
 
+use std::collections::BTreeMap;
+
 use crate::keyspace::Notify;
 use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::stream::{Deletion, References, Stream};
+use crate::storage::stream::{Deletion, References, Stream, StreamId};
 use crate::types::stream;
 
 use super::trim::{self, TrimOptions};
@@ -139,21 +141,57 @@ impl<'a> IdsOptions<'a> {
     }
 }
 
-/// If a valid request has several IDS options from argument `at` on, propagates it with only the last, which counts.
-/// Older releases refuse the others.
-pub(super) fn propagate_last_ids(cx: &mut DataContext<'_>, mut at: usize) {
-    let argv = cx.argv;
-    let mut superseded = Vec::new();
-    let mut last = None;
-    while let Some(offset) = argv[at..].iter().position(|word| word.eq_ignore_ascii_case(b"IDS")) {
-        let start = at + offset;
-        at = start + 2 + crate::base::number::parse_i64(argv[start + 1]).unwrap_or(0) as usize;
-        superseded.extend(last.replace(start..at).into_iter().flatten());
+/// What XDELEX or XACKDEL has changed. It is propagated as XACK and XDEL, which every replica has.
+#[derive(Default)]
+pub(super) struct Removals {
+    /// The pending entries that each group has lost.
+    acknowledged: BTreeMap<Vec<u8>, Vec<StreamId>>,
+    pub deleted: Vec<StreamId>,
+}
+
+impl Removals {
+    pub fn record_acknowledged(&mut self, group: &[u8], id: StreamId) {
+        match self.acknowledged.get_mut(group) {
+            Some(ids) => ids.push(id),
+            None => _ = self.acknowledged.insert(group.to_vec(), vec![id]),
+        }
     }
-    if !superseded.is_empty() {
-        let kept = (0..argv.len()).filter(|index| superseded.binary_search(index).is_err());
-        cx.propagate_as(&kept.map(|index| argv[index]).collect::<Vec<_>>());
+
+    /// Deletes an entry, and records the changes.
+    pub fn delete(&mut self, stream: &mut Stream, id: StreamId, references: References) -> Deletion {
+        // DELREF also removes the pending entries of an entry that is already deleted.
+        if references == References::Delete {
+            for (name, group) in stream.groups() {
+                if group.pending().contains(&id) {
+                    self.record_acknowledged(name.bytes(), id);
+                }
+            }
+        }
+        let deletion = stream.delete(id, references);
+        if deletion == Deletion::Deleted {
+            self.deleted.push(id);
+        }
+        deletion
     }
+
+    pub fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
+        if !cx.propagates() {
+            return;
+        }
+        for (group, ids) in &self.acknowledged {
+            propagate_with_ids(cx, &[b"XACK", key, group], ids);
+        }
+        if !self.deleted.is_empty() {
+            propagate_with_ids(cx, &[b"XDEL", key], &self.deleted);
+        }
+    }
+}
+
+fn propagate_with_ids(cx: &mut DataContext<'_>, head: &[&[u8]], ids: &[StreamId]) {
+    let ids: Vec<String> = ids.iter().map(StreamId::to_string).collect();
+    let mut argv = head.to_vec();
+    argv.extend(ids.iter().map(String::as_bytes));
+    cx.propagate_as(&argv);
 }
 
 /// The reply code for the result of a deletion.
@@ -177,22 +215,16 @@ fn xdelex(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let ids = ids(options.ids)?;
-    // DELREF also removes the pending entries of an entry that is already deleted.
-    let (outcomes, is_pending_changed) = change(&mut cx.db, key, |stream| {
-        let pending = |stream: &Stream| stream.groups().map(|(_, group)| group.pending().len()).sum::<usize>();
-        let before = (options.references != References::Keep).then(|| pending(stream));
-        let outcomes: Vec<_> = ids.iter().map(|&id| stream.delete(id, options.references)).collect();
-        (outcomes, before.is_some_and(|before| before != pending(stream)))
+    let mut removals = Removals::default();
+    let outcomes: Vec<Deletion> = change(&mut cx.db, key, |stream| {
+        ids.iter().map(|&id| removals.delete(stream, id, options.references)).collect()
     })?
     .unwrap_or_default();
-    let deleted = outcomes.iter().filter(|outcome| **outcome == Deletion::Deleted).count();
-    record_deleted(cx, key, deleted as u64);
-    if deleted == 0 && is_pending_changed {
+    record_deleted(cx, key, removals.deleted.len() as u64);
+    if removals.deleted.is_empty() && !removals.acknowledged.is_empty() {
         cx.db.count_changes(1);
     }
-    if deleted > 0 || is_pending_changed {
-        propagate_last_ids(cx, 2);
-    }
+    removals.propagate(cx, key);
     cx.reply.array(outcomes.len());
     for outcome in outcomes {
         cx.reply.int(code(outcome));
@@ -211,6 +243,7 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
     let trim = options
         .trim(cx.config.stream_node_max_entries)
         .ok_or_else(|| CommandError::err("syntax error, XTRIM must be called with a trimming strategy"))?;
+    options.check_replicas(cx)?;
     let mut argv = trim::owned(cx.argv);
     let trimmed = match write_entry(&mut cx.db, key)? {
         Some(mut entry) => match stream::write(&mut entry) {
@@ -224,8 +257,9 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
         None => 0,
     };
     trim::notify_trimmed(cx, key, trimmed);
-    if trimmed > 0 && options.depends_on_nodes() {
-        trim::propagate_owned(cx, &argv);
+    options.note_feature(cx);
+    if trimmed > 0 && options.is_rewritten() {
+        options.propagate(cx, &argv);
     }
     cx.reply.int(trimmed as i64);
     Ok(Outcome::Done)

@@ -2,15 +2,18 @@
 
 use std::ops::Bound;
 
+use russet_protocols::internal::Feature;
+
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::stream::{ConsumerGroup, Deletion, Pending, StreamId};
 
-use super::delete::{IdsOptions, code, record_deleted};
+use super::delete::{IdsOptions, Removals, code, record_deleted};
 use super::{change, end, ids, lookup_stream, lookup_stream_before_write, record_extended_features, reply_id, start};
 
 pub(super) const XACK: Command = Command {
@@ -147,28 +150,27 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let ids = ids(options.ids)?;
-    let mut deleted = 0;
+    let mut removals = Removals::default();
     let outcomes = change(&mut cx.db, key, |stream| {
         let mut acknowledge = |id: StreamId| {
             if !stream.group_mut(group).is_some_and(|group| group.remove(id)) {
                 return -1;
             }
-            let deletion = stream.delete(id, options.references);
-            deleted += u64::from(deletion == Deletion::Deleted);
+            removals.record_acknowledged(group, id);
+            let deletion = removals.delete(stream, id, options.references);
             // An entry that was already missing is reported as deleted.
             code(if deletion == Deletion::Absent { Deletion::Deleted } else { deletion })
         };
         ids.iter().map(|&id| acknowledge(id)).collect::<Vec<_>>()
     })?
     .unwrap_or_default();
+    let deleted = removals.deleted.len() as u64;
     record_deleted(cx, key, deleted);
     let only_acknowledged = outcomes.iter().filter(|&&outcome| outcome > 0).count() as u64 - deleted;
     if only_acknowledged > 0 {
         cx.db.count_changes(only_acknowledged);
     }
-    if deleted + only_acknowledged > 0 {
-        super::delete::propagate_last_ids(cx, 3);
-    }
+    removals.propagate(cx, key);
     cx.reply.array(outcomes.len());
     for outcome in outcomes {
         cx.reply.int(outcome);
@@ -254,6 +256,7 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let options = NackOptions::parse(cx.argv)?;
     let ids = ids(options.ids)?;
+    cx.check_replicas(Feature::Xnack, "XNACK")?;
     let given_back = change(&mut cx.db, key, |stream| {
         let mut count = 0;
         for &id in &ids {
@@ -273,11 +276,29 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     if given_back > 0 {
         record_extended_features(cx);
         cx.db.count_changes(given_back);
-        super::delete::propagate_last_ids(cx, 4);
+        propagate_last_ids(cx);
         cx.db.ready(key);
     }
     cx.reply.int(given_back as i64);
     Ok(Outcome::Done)
+}
+
+/// If a valid XNACK has several IDS options, propagates it with only the last, which counts. Older releases refuse the
+/// others.
+fn propagate_last_ids(cx: &mut DataContext<'_>) {
+    let argv = cx.argv;
+    let mut at = 4;
+    let mut superseded = Vec::new();
+    let mut last = None;
+    while let Some(offset) = argv[at..].iter().position(|word| word.eq_ignore_ascii_case(b"IDS")) {
+        let start = at + offset;
+        at = start + 2 + parse_i64(argv[start + 1]).unwrap_or(0) as usize;
+        superseded.extend(last.replace(start..at).into_iter().flatten());
+    }
+    if !superseded.is_empty() {
+        let kept = (0..argv.len()).filter(|index| superseded.binary_search(index).is_err());
+        cx.propagate_as(&kept.map(|index| argv[index]).collect::<Vec<_>>());
+    }
 }
 
 /// The filter that selects the entries that XPENDING lists.

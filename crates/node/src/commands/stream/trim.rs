@@ -1,8 +1,10 @@
 //! The trimming options of XADD and XTRIM, and the propagation of a trim.
 
 use russet_core::internal::Trimmed;
+use russet_protocols::internal::Feature;
 
 use crate::keyspace::Notify;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::DataContext;
 use crate::server::context::integer;
@@ -31,6 +33,8 @@ pub(super) struct TrimOptions {
     strategy: Option<Strategy>,
     limit: Option<u64>,
     references: Option<References>,
+    /// The argument index of `references`.
+    references_at: usize,
 }
 
 impl TrimOptions {
@@ -66,6 +70,7 @@ impl TrimOptions {
             _ => match references(argv[at]) {
                 Some(references) if self.references.is_none() => {
                     self.references = Some(references);
+                    self.references_at = at;
                     Ok(Some(at + 1))
                 }
                 _ => Ok(None),
@@ -100,6 +105,47 @@ impl TrimOptions {
             approximate: strategy.is_approximate.then(|| self.limit.unwrap_or(usual)),
             references: self.references.unwrap_or(References::Keep),
         })
+    }
+
+    /// Whether the trim depends on DELREF or ACKED, for which there is no older form. KEEPREF is the default.
+    fn examines_references(&self) -> bool {
+        self.strategy.is_some() && matches!(self.references, Some(References::Delete | References::Acknowledged))
+    }
+
+    /// Refuses a trim that a replica could not apply.
+    #[inline]
+    pub fn check_replicas(&self, cx: &DataContext<'_>) -> Result<(), CommandError> {
+        if self.examines_references() {
+            cx.check_replicas(Feature::TrimReferences, "Trimming with DELREF or ACKED")?;
+        }
+        Ok(())
+    }
+
+    /// Records whether replicas receive a reference policy.
+    #[inline]
+    pub fn note_feature(&self, cx: &mut DataContext<'_>) {
+        if self.references.is_none() {
+            return;
+        }
+        // A replica forwards its master's request unchanged. Only a master knows of older replicas.
+        let may_be_forwarded = cx.is_repeated() && !cx.has_replica_without(Feature::TrimReferences);
+        if may_be_forwarded || self.examines_references() {
+            cx.propagation.note_feature(Feature::TrimReferences);
+        }
+    }
+
+    /// Whether the propagated form of the options can differ from the request.
+    pub fn is_rewritten(&self) -> bool {
+        self.references.is_some() || self.depends_on_nodes()
+    }
+
+    /// Propagates `argv`, without a reference policy that has no effect.
+    pub fn propagate(&self, cx: &mut DataContext<'_>, argv: &[Vec<u8>]) {
+        let mut argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+        if self.references.is_some() && !self.examines_references() {
+            argv.remove(self.references_at);
+        }
+        cx.propagate_as(&argv);
     }
 
     /// Rewrites the trim in `argv`, so that it has the same result on a stream with other nodes.
@@ -140,7 +186,7 @@ impl TrimOptions {
 
     /// Does the result depend on how the entries are divided into nodes? As in Redis, MAXLEN with ACKED stops after
     /// the node in which it could have reached its length.
-    pub fn depends_on_nodes(&self) -> bool {
+    fn depends_on_nodes(&self) -> bool {
         let Some(strategy) = self.strategy else { return false };
         let is_by_length = matches!(strategy.threshold, Threshold::MaxLen(_));
         strategy.is_approximate || (is_by_length && self.references == Some(References::Acknowledged))
@@ -168,10 +214,4 @@ pub(super) fn notify_trimmed(cx: &mut DataContext<'_>, key: &[u8], trimmed: u64)
 /// Copies a request so that it can be rewritten for propagation.
 pub(super) fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {
     argv.iter().map(|arg| arg.to_vec()).collect()
-}
-
-/// Propagates this request.
-pub(super) fn propagate_owned(cx: &mut DataContext<'_>, argv: &[Vec<u8>]) {
-    let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-    cx.propagate_as(&argv);
 }

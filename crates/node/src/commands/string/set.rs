@@ -635,13 +635,8 @@ fn msetex(cx: &mut DataContext<'_>) -> CommandResult {
             }
             cx.db.notify(Notify::STRING, "set", key);
         }
-        if let KeepTtl::At(at) = ttl
-            && cx.propagates()
-        {
-            let at = at.to_string();
-            let mut argv = cx.argv[..end].to_vec();
-            argv.extend([&b"PXAT"[..], at.as_bytes()]);
-            cx.propagate_as(&argv);
+        if cx.propagates() {
+            propagate_pairs(cx, &cx.argv[2..end], ttl);
         }
     } else {
         for key in cx.argv[2..end].iter().step_by(2) {
@@ -650,6 +645,25 @@ fn msetex(cx: &mut DataContext<'_>) -> CommandResult {
     }
     cx.reply.int(i64::from(holds));
     Ok(Outcome::Done)
+}
+
+/// Propagates the result of MSETEX in commands that every replica has.
+fn propagate_pairs(cx: &mut DataContext<'_>, pairs: &[&[u8]], ttl: KeepTtl) {
+    let mut digits = itoa::Buffer::new();
+    match ttl {
+        KeepTtl::Clear => cx.propagate_as(&[&[&b"MSET"[..]], pairs].concat()),
+        KeepTtl::Keep => {
+            for &[key, value] in pairs.as_chunks().0 {
+                cx.propagate_as(&[b"SET", key, value, b"KEEPTTL"]);
+            }
+        }
+        KeepTtl::At(at) => {
+            let at = digits.format(at).as_bytes();
+            for &[key, value] in pairs.as_chunks().0 {
+                cx.propagate_as(&[b"SET", key, value, b"PXAT", at]);
+            }
+        }
+    }
 }
 
 /// Deletes a key at the client's request.

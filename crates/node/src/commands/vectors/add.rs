@@ -1,6 +1,7 @@
 //! VADD.
 
 use russet_core::internal::Headroom;
+use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
@@ -129,6 +130,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let element = cx.argv.get(vector.end).ok_or(wrong_arity("VADD"))?;
     let options = Options::parse(&cx.argv[vector.end + 1..])?;
+    cx.check_replicas(Feature::VectorSets, super::VECTOR_SETS)?;
     let mut rng = fork_rng(cx);
     let attributes = options.attributes.filter(|attributes| !attributes.is_empty());
     let Some(entry) = cx.db.lookup_before_write(key) else {
@@ -199,6 +201,7 @@ fn check_matrix(cx: &mut DataContext<'_>, len: usize) -> Result<(), CommandError
 
 /// Propagates the request without CAS, which makes Redis exit when it loads an append-only file.
 fn propagate(cx: &mut DataContext<'_>, options: &Options<'_>) {
+    cx.propagation.note_feature(Feature::VectorSets);
     if options.cas.is_empty() || !cx.propagates() {
         return;
     }

@@ -6,15 +6,21 @@ mod search;
 
 use std::ops::Bound;
 
+use russet_protocols::internal::Feature;
+
 use crate::base::number::parse_i64;
 use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_double, reply_missing_key};
 use crate::keyspace::Db;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::OwnedEntry;
 use crate::storage::vectors::{Quantization, VectorSet};
 use crate::types::vectors::{self, DIM_MAX};
+
+/// The name of the feature in the error for an older replica.
+pub(super) const VECTOR_SETS: &str = "The vector set type";
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -469,6 +475,8 @@ fn vrem(cx: &mut DataContext<'_>) -> CommandResult {
     let element = cx.argv[2];
     let is_there = find(&mut cx.db, key, element)?.is_some();
     if is_there {
+        cx.check_replicas(Feature::VectorSets, VECTOR_SETS)?;
+        cx.propagation.note_feature(Feature::VectorSets);
         let is_empty = change(&mut cx.db, key, |set| {
             set.remove(element);
             set.is_empty()
@@ -486,6 +494,8 @@ fn vsetattr(cx: &mut DataContext<'_>) -> CommandResult {
     let attributes = Some(cx.argv[3]).filter(|attributes| !attributes.is_empty());
     let found = find(&mut cx.db, key, cx.argv[2])?;
     if let Some(id) = found {
+        cx.check_replicas(Feature::VectorSets, VECTOR_SETS)?;
+        cx.propagation.note_feature(Feature::VectorSets);
         change(&mut cx.db, key, |set| set.set_attributes(id, attributes));
     }
     cx.reply.bool(found.is_some());

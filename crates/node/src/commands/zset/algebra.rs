@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use russet_protocols::internal::Feature;
+
 use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
+use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -526,6 +529,10 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, outpu
         Operation::Inter => sorted(intersection(&sources, request.aggregate, seed)),
     };
     if let Output::Store(event) = output {
+        if request.aggregate == Aggregate::Count {
+            cx.check_replicas(Feature::AggregateCount, "AGGREGATE COUNT")?;
+            cx.propagation.note_feature(Feature::AggregateCount);
+        }
         store_sorted(cx, cx.argv[1], &members, event);
         cx.reply.int(members.len() as i64);
         return Ok(Outcome::Done);

@@ -14,7 +14,6 @@
 //!
 //! A `Lockout` records a refused sync for INFO.
 
-use russet_data::internal::VERSION_REDIS_8_12;
 use russet_protocols::internal::{Feature, FeatureSet};
 
 use super::master::name_of;
@@ -38,10 +37,10 @@ use crate::service::replication::DISCARD_OUTPUT;
 /// If the keyspace has a feature that the replica of `client` lacks. Redis and Valkey log the error and try again.
 pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
     let now = server.now.mono;
-    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
     let replica = server.replication.replicas.of(client.0, now);
     // There is no assessment for a client that only reads the stream, and does not apply it.
-    let Some(missing) = replica.assess_features(assumes_redis_8_12) else { return Ok(()) };
+    let Some(missing) = replica.assess_features(assumed_rdb_version) else { return Ok(()) };
     let port = replica.port;
     let ip = server.replica_ip(client).to_owned();
     let features = missing.intersection(stored_features(&server.keyspace));
@@ -62,9 +61,9 @@ pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandEr
 
 /// Records the features that `client` lacks, once its request for a sync is accepted.
 pub(super) fn admit(server: &mut Server, client: u64) {
-    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
     let replica = server.replication.replicas.of(client, server.now.mono);
-    replica.set_missing_features(replica.assess_features(assumes_redis_8_12));
+    replica.set_missing_features(replica.assess_features(assumed_rdb_version));
     update(server);
 }
 
@@ -136,11 +135,11 @@ fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
 
 /// Follows a change of `replica-assumed-rdb-version`, and updates the lists that commands and INFO consult.
 pub(super) fn update(server: &mut Server) {
-    let assumes_redis_8_12 = assumes_redis_8_12(server);
+    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
     for (_, replica) in server.replication.replicas.iter_mut() {
         let is_admitted = replica.missing_features().is_some();
         if is_admitted {
-            replica.set_missing_features(replica.assess_features(assumes_redis_8_12));
+            replica.set_missing_features(replica.assess_features(assumed_rdb_version));
         }
     }
     let mut lockouts = std::mem::take(&mut server.ext_mut().older_replicas.lockouts);
@@ -192,12 +191,9 @@ fn is_within_repl_timeout(server: &Server, then: MonoTime) -> bool {
     elapsed_seconds < server.config.repl_timeout as u64
 }
 
-fn assumes_redis_8_12(server: &Server) -> bool {
-    server.settings().replica_assumed_rdb_version >= VERSION_REDIS_8_12.into()
-}
-
 /// The features that a replica needs in order to load a snapshot of the keyspace. `VectorOptions` is never among them,
-/// because Redis loads such a field as plain HNSW.
+/// because Redis loads such a field as plain HNSW. Nor are the features that depend on a release of Redis or Valkey:
+/// the snapshot's RDB version stands for them, and the replica itself rejects a version that it cannot read.
 fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     let mut features = FeatureSet::EMPTY;
     if keyspace.has_expiring_members() {
