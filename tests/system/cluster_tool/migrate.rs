@@ -87,6 +87,24 @@ fn a_cluster_moves_from_valkey_and_back() {
 }
 
 #[test]
+fn after_the_switch_only_the_commands_that_the_old_server_lacks_are_refused() {
+    let Some(redis) = reference_server("RUSSET_TEST_ORACLE") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, &redis, "repl-rdb-channel no");
+    start(&mut lab, 1..2, RUSSET, "");
+    assert!(lab.ok("migrate @0 @1 --dry-run").contains("has repl-rdb-channel no; set it to yes"));
+    lab.call::<()>(0, "CONFIG SET repl-rdb-channel yes");
+    lab.ok("migrate @0 @1 --yes");
+    for request in ["SET a 1", "BITOP ONE b a", "HSETEX h EX 999 FIELDS 1 f v"] {
+        lab.call::<()>(1, request);
+    }
+    let refusal = cmd("ARSET").arg(&["r", "0", "v"]).exec(&mut lab.connect(1)).expect_err("Redis 8.2 has no arrays");
+    assert!(refusal.to_string().contains("a replica whose version lacks it"), "{refusal}");
+    lab.ok("migrate @1 @0 --yes --skip arset");
+    assert_eq!(lab.call::<u64>(0, "EXISTS a b h"), 3);
+}
+
+#[test]
 fn going_back_does_not_restore_a_deleted_user() {
     let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
     let mut lab = Lab::new();

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use russet_protocols::internal::rdb_version_to_assume;
+
 use super::layout::{Shard, is_master, version};
 use super::{Findings, Migration, capacity, list, login};
 use crate::admin::client::Connector;
@@ -58,6 +60,8 @@ pub(super) async fn plan<'a>(
     let missing_login = |own: &Settings| {
         login.iter().filter(|(name, value)| own.value(name) != value && !arguments.skips(name)).cloned().collect()
     };
+    let oldest_redis = shard.old_servers().filter(|node| node.product().0 == "Redis").map(version).min();
+    check_rdb_channels(migration, shard, findings).await?;
     let mut all = Vec::new();
     for node in &shard.targets {
         let mut connection = client.connect(&node.address).await?;
@@ -67,10 +71,12 @@ pub(super) async fn plan<'a>(
         let is_copied = changes.directives.iter().any(|(name, _)| *name == "maxmemory");
         let maxmemory = if is_copied { master } else { node }.info.number("maxmemory");
         capacity::check(arguments, master, node, maxmemory, findings);
-        // After the switch, the source replicates this server.
+        // After the switch, the old servers replicate this server.
         let assumed = "replica-assumed-rdb-version";
-        if master.product().0 == "Redis" && version(master) >= (8, 12) && own.value(assumed) == b"10" {
-            changes.directives.push((assumed, b"17".to_vec()));
+        if let Some(rdb_version) = oldest_redis.and_then(rdb_version_to_assume)
+            && own.value(assumed) == b"10"
+        {
+            changes.directives.push((assumed, rdb_version.to_string().into_bytes()));
         }
         if arguments.relaxed && own.value("rdb-version-check") == b"strict" {
             changes.directives.push(("rdb-version-check", b"relaxed".to_vec()));
@@ -86,6 +92,24 @@ pub(super) async fn plan<'a>(
         users: Vec::new(),
     });
     Ok(all)
+}
+
+/// Only its offer of an RDB channel distinguishes a replica of Redis 8.0 to 8.4 from Redis 7.
+async fn check_rdb_channels(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
+    for node in shard.old_servers() {
+        if node.product().0 != "Redis" || !((8, 0)..(8, 6)).contains(&version(node)) {
+            continue;
+        }
+        // Redis omits this directive from the reply to a pattern.
+        let config = migration.session.client.fields(&node.address, &["CONFIG", "GET", "repl-rdb-channel"]).await?;
+        if config.text("repl-rdb-channel") == "no" {
+            findings.warnings.push(format!(
+                "{} has repl-rdb-channel no; set it to yes, or the new servers will refuse some commands of Redis 8",
+                node.address
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Chooses the `masteruser` and `masterauth` for replication in both directions. The tool's own credentials are the
