@@ -86,7 +86,7 @@ const MODULES: &[Line] = &[
 /// With these words, Redis and Valkey diverge from their own replicas: they propagate no BITFIELD that only grows its
 /// key under OVERFLOW FAIL, and propagate a SORT whose ties have no defined order.
 const SELF_DIVERGENT: &[&str] = &["FAIL", "ALPHA"];
-const UNKNOWN_TO_VALKEY: &[&str] = &["XDELEX", "XACKDEL", "KEEPREF", "DELREF", "ACKED", "0x1p3"];
+const UNKNOWN_TO_VALKEY: &[&str] = &["0x1p3"];
 
 const MASTER: &str = "--proto-max-bulk-len 2mb --hash-max-listpack-entries 3 --zset-max-listpack-value 2 \
     --set-max-intset-entries 2 --list-max-listpack-size 2 --stream-node-max-entries 3";
@@ -119,6 +119,10 @@ fn check(leader: &str, follower: &str, further: &[&'static [Line]], unsupported:
     let total = environment::count("RUSSET_DIFF_COMMANDS", 200_000u64).div_ceil(20);
     let context = format!("seed {seed}, {follower} after {leader}");
     let (first, mut master) = start(leader, MASTER, &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    if leader == RUSSET {
+        // Otherwise the newer commands would be refused beside Redis 8.10.
+        assert_eq!(master.ask(&["CONFIG", "SET", "replica-assumed-rdb-version", "15"]).show(), "+OK");
+    }
     let (_second, mut replica) = start(follower, FOLLOWER, &["--replicaof", "127.0.0.1", &first.port().to_string()]);
     await_that(&context, || {
         (replica.ask(&["ROLE"]).texts().contains(&"connected".into())).then_some(()).ok_or(String::new())
