@@ -16,7 +16,8 @@ struct Node {
 
 impl Node {
     fn start(options: &[&str]) -> Node {
-        let server = Server::start(RUSSET, &[options, &["--bind", "127.0.0.1", "--logfile", "log"]].concat());
+        let common = ["--bind", "127.0.0.1", "--logfile", "log", "--hide-user-data-from-log", "no"];
+        let server = Server::start(RUSSET, &[options, &common].concat());
         let stream = server.connect();
         let address = stream.local_addr().expect("an address");
         let mut conn = Conn::new(stream);
