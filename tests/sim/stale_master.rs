@@ -148,6 +148,49 @@ fn sentinels_promote_a_replica_that_has_what_a_crashed_master_lost() {
 }
 
 #[test]
+fn priority_decides_only_among_the_replicas_that_are_ahead_of_a_crashed_master() {
+    for lags in [true, false] {
+        let mut group = Group::new(1, SAVE_POINTS, 2, 3);
+        group.run(1, "CONFIG SET replica-priority 10");
+        group.world.run_for(11_000);
+        if lags {
+            group.world.cut(0, 1);
+        }
+        group.run(0, "SET saved 1");
+        group.run(0, "SAVE");
+        group.run(0, "SET replicated 1");
+        group.world.run_for(100);
+        group.world.kill(0);
+        group.world.heal();
+        // The default delay keeps the lagging replica on its old history.
+        group.world.edit_config(0, |text| format!("{text}repl-diskless-sync-delay 5\n"));
+        group.world.start(0);
+        group.world.run_for(20_000);
+        assert_eq!(group.settle(), if lags { 2 } else { 1 });
+        assert!(group.have_all("saved") && group.have_all("replicated"));
+    }
+}
+
+#[test]
+fn a_late_promotion_does_not_depose_a_master_that_has_resumed_writes() {
+    for (frozen_ms, master) in [(10_000, 1), (45_000, 0)] {
+        let mut group = Group::with_unsaved_write(1, SAVE_POINTS, 1, 3);
+        group.crash_master();
+        let has_event = |world: &World, event| world.said.iter().any(|(_, _, text)| text.contains(event));
+        assert!(group.world.run_until(10_000, |world| has_event(world, "+selected-slave")));
+        group.world.freeze(1);
+        let client = group.send_write("new");
+        group.world.run_for(frozen_ms);
+        assert!(!has_event(&group.world, "+promoted-slave"));
+        assert_eq!(group.is_acknowledged(client), master == 0);
+        group.world.thaw(1);
+        group.world.run_for(30_000);
+        assert_eq!(group.settle(), master);
+        assert!(group.have_all(if master == 0 { "new" } else { "confirmed" }));
+    }
+}
+
+#[test]
 fn a_crash_right_after_a_save_is_not_taken_for_a_restore() {
     let mut group = Group::with_unsaved_write(1, SAVE_POINTS, 1, 3);
     group.world.run_for(1000);

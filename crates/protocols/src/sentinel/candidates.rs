@@ -33,10 +33,12 @@ impl Sentinel {
             } else if refusing.is_empty() {
                 (allows_unsynced || !is_unsynced) && was_linked_recently(master, instance, down_us)
             } else {
-                // Exclude a replica that has already resynced from the restarted master, because the replica is as
-                // empty as that master.
-                let has_old_history = refusing.iter().any(|other| other.info.replid == info.replid);
-                has_old_history && !info.is_master_link_up && self.was_linked_before_restart(master, instance)
+                // Exclude a replica that has already resynced from the restarted master, and one that lags behind all
+                // refusing replicas. Neither is known to have more data than that master.
+                let has_their_data = refusing
+                    .iter()
+                    .any(|other| other.info.replid == info.replid && other.info.repl_offset <= info.repl_offset);
+                has_their_data && !info.is_master_link_up && self.was_linked_before_restart(master, instance)
             };
             // A coordinated FAILOVER to a replica whose link is down would only pause the master's writes.
             let is_eligible = has_data && (reason != Reason::Coordinated || info.is_master_link_up);

@@ -9,9 +9,11 @@
 //! |---|---|---|
 //! | `WaitStart` | this sentinel is elected, or the failover is an operator's | the vote is split or times out |
 //! | `SelectSlave` | a replica is chosen | no replica qualifies, or the failover is obsolete |
-//! | `SendSlaveofNoone` | the promotion is sent | the replica is forgotten, or `failover-timeout` passes |
-//! | `WaitPromotion` | the replica reports that it is a master | `failover-timeout` passes |
+//! | `SendSlaveofNoone` | the promotion is sent | the replica is forgotten, or the step is late |
+//! | `WaitPromotion` | the replica reports that it is a master | the step is late |
 //! | `ReconfSlaves` | all other replicas are done or down, or `failover-timeout` passes | never |
+//!
+//! A step is late after `failover-timeout`, or once a crashed master that has paused for the failover may resume writes.
 //!
 //! In the last step, each other replica passes through the states of `Reconf`: `None`, `Sent` (SLAVEOF is sent),
 //! `InProgress` (it reports the new master) and `Done` (its link is up). `switch_master` then ends the failover.
@@ -38,6 +40,9 @@ pub(super) const CANDIDACY_DELAY_US: u64 = 200_000;
 const REPLICAS_MAX: usize = 1000;
 /// The longest wait for fresh INFO from the candidates.
 const FRESH_INFO_US: u64 = 1_000_000;
+/// How long before the reported end of a crashed master's pause its successor must be confirmed, so that the demotion
+/// arrives in time.
+const PAUSE_MARGIN_US: u64 = 1_500_000;
 
 /// The steps of a failover, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,6 +112,14 @@ pub(super) struct Failover {
     pub(super) reason: Reason,
     /// Whether the failover was started because the master restarted without its data.
     has_master_lost_data: bool,
+    /// When a promotion stops counting, because the master may then acknowledge writes again.
+    promote_by: Option<MonoTime>,
+}
+
+impl Failover {
+    fn is_too_late(&self, now: MonoTime) -> bool {
+        self.promote_by.is_some_and(|deadline| now >= deadline)
+    }
 }
 
 /// The replica that a failover promotes.
@@ -150,9 +163,13 @@ impl Sentinel {
         self.restore_only_member(name);
         // Each step may end the failover or start the next step. The bound guards against an infinite loop.
         for _ in 0..8 {
+            self.follow_masters_pause(name);
             let Some(before) = self.running_failover(name) else { return };
             let step = before.step;
             match step {
+                Step::SendSlaveofNoone | Step::WaitPromotion if before.is_too_late(self.now.mono) => {
+                    self.abort_late_promotion(name);
+                }
                 Step::WaitStart => self.count_votes(name),
                 Step::SelectSlave => self.select_slave(name),
                 Step::SendSlaveofNoone => self.promote(name),
@@ -168,6 +185,33 @@ impl Sentinel {
 
     fn running_failover(&self, name: &str) -> Option<&Failover> {
         self.masters.get(name)?.failover.as_ref()
+    }
+
+    /// Derives the deadline of the promotion from the latest INFO in which a crashed master holds its writes.
+    fn follow_masters_pause(&mut self, name: &str) {
+        let Some(master) = self.masters.get_mut(name) else { return };
+        let Some(failover) = &mut master.failover else { return };
+        let Some(instance) = self.instances.get(&master.instance) else { return };
+        if failover.reason == Reason::Down && failover.has_master_lost_data && instance.info.holds_writes {
+            let left_us = instance.info.pause_ms.saturating_mul(1000).saturating_sub(PAUSE_MARGIN_US);
+            failover.promote_by = instance.info_at.map(|at| at.plus_us(left_us));
+        }
+    }
+
+    /// Keeps the master. A replica that still promotes itself is converted back, like any server with the wrong role.
+    fn abort_late_promotion(&mut self, name: &str) {
+        let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
+        self.abort(name, "-failover-abort-slave-timeout", &text);
+        self.allow_prompt_retry(name);
+    }
+
+    /// Replaces the usual pause before another election by a short random delay.
+    fn allow_prompt_retry(&mut self, name: &str) {
+        let retry_at = self.now.mono.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
+        if let Some(master) = self.masters.get_mut(name) {
+            master.last_failover = None;
+            master.election_not_before = retry_at;
+        }
     }
 
     /// Should this sentinel start an election to replace `master` now?
@@ -210,6 +254,7 @@ impl Sentinel {
             promoted: None,
             reason,
             has_master_lost_data,
+            promote_by: None,
         });
         // The pause before another attempt counts from this time. Its random part keeps sentinels from retrying
         // together.
@@ -310,12 +355,8 @@ impl Sentinel {
             self.emit_event(name, "+failover-state-select-slave", &text);
         } else if self.is_split(name, failover.epoch) {
             self.abort(name, "-failover-abort-not-elected", &text);
-            // No sentinel leads a failover in this epoch, so a short random delay replaces the usual pause.
-            let retry_at = now.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
-            if let Some(master) = self.masters.get_mut(name) {
-                master.last_failover = None;
-                master.election_not_before = retry_at;
-            }
+            // No sentinel leads a failover in this epoch.
+            self.allow_prompt_retry(name);
         } else if now.since(failover.since) > timeout_us {
             self.abort(name, "-failover-abort-not-elected", &text);
         }
@@ -734,7 +775,8 @@ impl Sentinel {
         let Some(replica) = master.replicas.get(address) else { return };
         let Some(failover) = &master.failover else { return };
         let Some(promoted) = &failover.promoted else { return };
-        if address == promoted && role == Role::Master && failover.step == Step::WaitPromotion {
+        let awaits_promotion = failover.step == Step::WaitPromotion && !failover.is_too_late(self.now.mono);
+        if address == promoted && role == Role::Master && awaits_promotion {
             self.note_promotion(name, address);
             return;
         }

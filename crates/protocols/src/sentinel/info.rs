@@ -39,6 +39,8 @@ pub(super) struct ServerInfo {
     pub(super) is_sync_refused: bool,
     /// Has this master accepted no write since its crash, because a replica may have newer data?
     pub(super) holds_writes: bool,
+    /// The time until the server's pause ends.
+    pub(super) pause_ms: u64,
     pub(super) replid: String,
     pub(super) has_keys: bool,
     /// The number of fields in `FILE_FIELDS` that are reported as 0.
@@ -74,6 +76,7 @@ impl ServerInfo {
                 "master_link_status" => info.is_master_link_up = value == "up",
                 "master_sync_refused" => info.is_sync_refused = value == "1",
                 "paused_reason" => info.holds_writes = value == "restart_in_progress",
+                "paused_timeout_milliseconds" => info.pause_ms = number(),
                 "master_replid" => value.clone_into(&mut info.replid),
                 "uptime_in_seconds" => info.uptime_seconds = number(),
                 "master_link_down_since_seconds" if value == "-1" => info.was_never_linked = true,

@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
-use crate::base::time::MonoTime;
 use crate::persistence::last_run::{LastRun, SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::rdb::load::LoadReport;
 use crate::replication::StartPosition;
@@ -34,6 +33,9 @@ const YIELD_US: u64 = 30_000_000;
 /// How long before that the replicas stop refusing it. Sentinels act on reports of up to this age, and must not promote
 /// a replica once the master has accepted writes.
 const REPORT_AGE_US_MAX: u64 = 5_000_000;
+/// How much later than its stage a pause would expire. Cron ends it first, so that the record of the run is rewritten as
+/// the first write executes. The sentinels read the expiry in INFO, and confirm no promotion near it.
+const CRON_SLACK_US: u64 = 500_000;
 
 /// Notes where the loaded data end, and pauses writes after a crash. Called once the data files are loaded.
 pub(crate) fn handle_start(server: &mut Server, report: &LoadReport) {
@@ -155,16 +157,19 @@ pub fn advance(server: &mut Server) {
     }
 }
 
-/// Cron ends the pause, not a deadline, so that the record of the run is rewritten as the first write executes.
 fn enter(server: &mut Server, stage: Stage) {
     let Some(comparison) = &mut server.ext_mut().sentinel_group.comparison else { return };
     comparison.stage = stage;
-    if stage == Stage::Open {
-        server.end_pause_of(PauseCause::Restart);
-    } else {
-        let writes_only = true;
-        server.pause(PauseCause::Restart, MonoTime(u64::MAX), writes_only);
-    }
+    let ends_at = match stage {
+        Stage::Waiting => comparison.began_at.plus_us(WAIT_US),
+        Stage::Yielding { since } => since.plus_us(YIELD_US),
+        Stage::Open => {
+            server.end_pause_of(PauseCause::Restart);
+            return;
+        }
+    };
+    let writes_only = true;
+    server.pause(PauseCause::Restart, ends_at.plus_us(CRON_SLACK_US), writes_only);
 }
 
 fn end(server: &mut Server) {
