@@ -154,7 +154,9 @@ fn priority_decides_only_among_the_replicas_that_are_ahead_of_a_crashed_master()
         group.run(1, "CONFIG SET replica-priority 10");
         group.world.run_for(11_000);
         if lags {
-            group.world.cut(0, 1);
+            group.world.freeze(1);
+            assert_eq!(group.ask(0, "CLIENT KILL TYPE replica"), ":2");
+            group.world.run_for(2000);
         }
         group.run(0, "SET saved 1");
         group.run(0, "SAVE");
@@ -177,16 +179,34 @@ fn a_late_promotion_does_not_depose_a_master_that_has_resumed_writes() {
         let mut group = Group::with_unsaved_write(1, SAVE_POINTS, 1, 3);
         group.crash_master();
         let has_event = |world: &World, event| world.said.iter().any(|(_, _, text)| text.contains(event));
-        assert!(group.world.run_until(10_000, |world| has_event(world, "+selected-slave")));
+        assert!(group.world.run_until(10_000, |world| has_event(world, "+odown")));
         group.world.freeze(1);
         let client = group.send_write("new");
         group.world.run_for(frozen_ms);
-        assert!(!has_event(&group.world, "+promoted-slave"));
+        assert!(has_event(&group.world, "+selected-slave") && !has_event(&group.world, "+promoted-slave"));
         assert_eq!(group.is_acknowledged(client), master == 0);
         group.world.thaw(1);
         group.world.run_for(30_000);
         assert_eq!(group.settle(), master);
         assert!(group.have_all(if master == 0 { "new" } else { "confirmed" }));
+    }
+}
+
+#[test]
+fn a_master_yields_wherever_its_aof_is_torn() {
+    let path = Path::new("appendonlydir/appendonly.aof.1.incr.aof");
+    for lost_bytes in [1, 30, 60, 90, 120] {
+        let mut group = Group::new(1, AOF, 1, 3);
+        group.confirm("whole");
+        group.world.run_for(3000);
+        group.confirm("torn");
+        group.world.kill(0);
+        let content = read_all(&group.world.disk(0), path).expect("an AOF");
+        group.world.disk(0).put(path, &content[..content.len() - lost_bytes]);
+        group.world.start(0);
+        group.world.run_for(10_000);
+        group.settle();
+        assert!(group.have_all("whole") && group.have_all("torn"), "{lost_bytes} bytes");
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 
 /// How long a sentinel or replica counts after it was last seen. Sentinels send INFO every ten seconds.
@@ -22,6 +23,8 @@ pub(crate) struct SentinelGroup {
 pub(crate) struct Comparison {
     /// The last replication ID of the crashed process.
     pub(crate) crashed_replid: String,
+    /// For an AOF whose end has no position, the last offset of that history that it has recorded.
+    pub(crate) torn_offset: Option<ReplOffset>,
     /// The number of promotable replicas of the crashed process.
     pub(crate) expected_replicas: usize,
     /// The addresses of the promotable replicas that have asked for a sync.

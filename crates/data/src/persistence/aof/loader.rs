@@ -22,7 +22,7 @@ use crate::persistence::workers::Workers;
 
 use super::checksum::SharedChecksum;
 use super::manifest::Manifest;
-use super::position::Position;
+use super::position::{LAST_KNOWN_FIELD, Position};
 use super::reader::{ARGUMENT_MAX, CommandReader, Source, Stop};
 
 /// A file to load.
@@ -132,6 +132,8 @@ pub struct AofSource {
     report: LoadReport,
     /// The replication position of the loaded data.
     position: Option<Position>,
+    /// The last position that any of the files has recorded.
+    last_known_position: Option<Position>,
     /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
     checksum: SharedChecksum,
@@ -158,6 +160,7 @@ impl AofSource {
             bytes_done: 0,
             report: LoadReport::default(),
             position: None,
+            last_known_position: None,
             is_intact: false,
             checksum: SharedChecksum::default(),
             workers: None,
@@ -187,6 +190,10 @@ impl AofSource {
             let fields =
                 [("repl-id", replid.clone()), ("repl-offset", offset.to_string()), ("repl-stream-db", db.to_string())];
             report.aux.extend(fields.map(|(name, value)| (name.into(), value.into_bytes())));
+            return report;
+        }
+        if let Some(position) = &self.last_known_position {
+            report.aux.push((LAST_KNOWN_FIELD.into(), position.line().trim_end().into()));
         }
         report
     }
@@ -309,6 +316,9 @@ impl AofSource {
         // The last file's checksum stays open, because the server may continue to append to that file.
         if !is_last {
             *checksum = checksum.next_file();
+        }
+        if let Some(position) = reader.last_known_position() {
+            self.last_known_position = Some(position.clone());
         }
         // An empty file keeps the position of the previous file.
         if reader.offset() > 0 {

@@ -10,6 +10,10 @@ use super::checksum;
 /// Begins a position annotation.
 const PREFIX: &str = "#REPL:";
 
+/// The AUX field of a load report that holds the last recorded position of an AOF that has no valid one, such as a torn
+/// file. Its value is that annotation.
+pub const LAST_KNOWN_FIELD: &str = "russet-last-position";
+
 /// A position in a replication history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
@@ -50,6 +54,8 @@ impl Position {
 pub struct Tracker {
     /// The last position annotation. None if there was none, or if it marked the position as unknown.
     last: Option<PositionNote>,
+    /// The position of the last annotation that had one.
+    last_known: Option<Position>,
     /// The total size of other annotations since the last position annotation.
     notes: u64,
     /// The end offset of the last annotation processed. It prevents counting an annotation twice if it is read again.
@@ -92,6 +98,9 @@ impl Tracker {
         }
         match Position::parse(line) {
             Some(position) => {
+                if position.is_some() {
+                    self.last_known.clone_from(&position);
+                }
                 self.last = position.map(|position| PositionNote { position, end });
                 self.notes = 0;
             }
@@ -108,6 +117,11 @@ impl Tracker {
         {
             last.position.db = db;
         }
+    }
+
+    /// The last position that the file has recorded, even if commands with an unknown position follow it.
+    pub fn last_known(&self) -> Option<&Position> {
+        self.last_known.as_ref()
     }
 
     /// The replication position after loading the file up to the offset `end`. None if no position is known, or if

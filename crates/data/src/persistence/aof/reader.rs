@@ -302,6 +302,11 @@ impl CommandReader {
         self.tracker.at(self.offset())
     }
 
+    /// The last position that the file has recorded so far.
+    pub fn last_known_position(&self) -> Option<&Position> {
+        self.tracker.last_known()
+    }
+
     /// The next commands.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
+use crate::persistence::aof::position::{LAST_KNOWN_FIELD, Position};
 use crate::persistence::last_run::{LastRun, SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::rdb::load::LoadReport;
 use crate::replication::StartPosition;
@@ -60,8 +61,12 @@ pub(crate) fn handle_start(server: &mut Server, report: &LoadReport) {
         replica::aux_field(report, SAVE_NUMBER_FIELD.as_bytes()).and_then(|text| SaveNumber::parse(&text));
     let LastRun::Crashed { replid: crashed_replid, .. } = record.outcome(loaded_save.as_ref()) else { return };
     log::notice("This master has crashed. It pauses writes until its replicas have compared their data with its own");
+    let last_known = replica::aux_field(report, LAST_KNOWN_FIELD.as_bytes());
+    let last_known = last_known.and_then(|line| Position::parse(line.as_bytes())?);
+    let torn_offset = last_known.filter(|known| known.replid == crashed_replid).map(|known| ReplOffset(known.offset));
     server.ext_mut().sentinel_group.comparison = Some(Comparison {
         crashed_replid,
+        torn_offset,
         expected_replicas,
         compared: BTreeSet::new(),
         dirty: server.keyspace.dirty,
@@ -117,6 +122,10 @@ pub fn check_psync(
 
 /// Whether a replica at `offset` of the history `replid` has everything that this master has loaded, and more.
 fn continues_data(server: &Server, comparison: &Comparison, replid: &str, offset: ReplOffset) -> bool {
+    if let Some(torn_offset) = comparison.torn_offset {
+        // Only the writes of the one torn append can be missing from a replica beyond this offset.
+        return replid == comparison.crashed_replid && offset > torn_offset;
+    }
     let Some(start) = &server.replication.start_position else { return false };
     // The files may predate the last ID of the crashed process. Offsets are continuous across such a change. An RDB file
     // without a position predates the replica, but a damaged AOF without one may have more than the replica.
