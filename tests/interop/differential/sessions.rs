@@ -28,7 +28,8 @@ const CONNECTIONS: &[Line] = &[
     (Shape, "CLIENT [ID|INFO]"),
     (Exact, "CLIENT [NO-EVICT|NO-TOUCH] [on|off|x]"),
     (Exact, "CLIENT SETINFO [LIB-NAME|LIB-VER|x] [a|1.2|]"),
-    (Exact, "CLIENT [GETREDIR|TRACKINGINFO|UNPAUSE|CACHING YES|REPLY x|NOSUCH|KILL x|UNBLOCK x]"),
+    // No REPLY: Redis queues it in a transaction.
+    (Exact, "CLIENT [GETREDIR|TRACKINGINFO|UNPAUSE|CACHING YES|NOSUCH|KILL x|UNBLOCK x]"),
     (Exact, "[ECHO|PING] {val}"),
     // No AUTH: Redis 8.2 answers only the first one that is refused.
     (Exact, "ACL [WHOAMI|CAT nosuch|DRYRUN default GET {any}|GETUSER nobody|DELUSER default|NOSUCH]"),
@@ -36,7 +37,8 @@ const CONNECTIONS: &[Line] = &[
 ];
 
 const SERVERS: &[Line] = &[
-    (Exact, "SWAPDB [0|1] [1|2|99|x]"),
+    // No valid swap: Redis does not invalidate the caches of tracking clients.
+    (Exact, "SWAPDB [0|1] [99|x]"),
     (Exact, "MOVE {any} [0|1|2|x]"),
     (Exact, "COPY {any} {any} DB [0|1|x] [|REPLACE]"),
     (Shape, "DBSIZE"),

@@ -42,7 +42,8 @@ fn every_file_of_a_node_is_closed_to_others() {
     wait_until("the save has its temporary file", || has_file("temp-"));
     assert!(["dump.rdb", "incr.aof", "nodes.conf", "log"].into_iter().all(has_file));
     for (path, mode) in modes(&site.dir) {
-        assert!(mode == 0o640 || path.ends_with("main.conf"), "{}: {mode:o}", path.display());
+        let is_private_spare = mode == 0o600 && path.extension().is_some_and(|extension| extension == "reserve");
+        assert!(mode == 0o640 || is_private_spare || path.ends_with("main.conf"), "{}: {mode:o}", path.display());
     }
 }
 

@@ -34,7 +34,7 @@ fn log_of(authority: &Authority) -> String {
 #[test]
 fn a_client_without_key_cert_sign_cannot_issue_a_login_or_a_node_name() {
     let mut subject = Subject::start(RUSSET, Link::Bus);
-    subject.run("CONFIG SET tls-auth-clients-user CN tls-expected-peer-name admin");
+    subject.run("CONFIG SET tls-auth-clients-user CN tls-expected-peer-name admin hide-user-data-from-log no");
     subject.run("ACL SETUSER admin on +@all");
     for (restriction, expected_user) in [(Edit::Nothing, Some("admin")), (key_usage(DIGITAL_SIGNATURE), None)] {
         let chain = issued_under(&restriction, &Template::leaf("admin"));
