@@ -107,7 +107,7 @@ fn no_secret_key_name_or_value_is_recorded() {
 fn a_sentinel_records_its_changes_without_their_secrets() {
     let lab = Lab::new();
     let file = lab.dir.join("sentinel.conf");
-    fs::write(&file, "audit-log audit\nbind 127.0.0.1\n").unwrap();
+    fs::write(&file, "audit-log audit\nbind 127.0.0.1\nlogfile log\n").unwrap();
     let sentinel = Server::start(RUSSET, &[file.to_str().unwrap(), "--sentinel"]);
     let mut conn = Conn::to(&sentinel);
     ask(&mut conn, &format!("SENTINEL MONITOR cache 127.0.0.1 {} 1", lab.port(0)));
@@ -115,7 +115,9 @@ fn a_sentinel_records_its_changes_without_their_secrets() {
     ask(&mut conn, "SENTINEL CONFIG SET sentinel-pass SECRET");
     expect(sentinel.dir(), json!({"command": "sentinel|set", "result": "success"}));
     expect(sentinel.dir(), json!({"arguments": ["SET", "sentinel-pass", "(redacted)"]}));
-    assert!(!fs::read_to_string(sentinel.dir().join("audit")).unwrap().contains("SECRET"));
+    for file in ["audit", "log"] {
+        assert!(!fs::read_to_string(sentinel.dir().join(file)).unwrap().contains("SECRET"), "{file}");
+    }
 }
 
 #[test]

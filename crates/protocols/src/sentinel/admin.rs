@@ -167,7 +167,8 @@ impl Sentinel {
             master.renamed.insert(command.clone(), to.to_owned());
         }
         let text = master.text(&self.names);
-        self.emit_event(name, "+set", &format!("{text} rename-command {command} {to}"));
+        // Whoever knows the new name can run the command.
+        self.emit_event(name, "+set", &format!("{text} rename-command {command} ******"));
         self.needs_save = true;
     }
 
