@@ -240,15 +240,13 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
 fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptions, now: i64) -> Option<ClaimResults> {
     let (owner, created_consumer) = touch_consumer(stream, name, consumer, now)?;
     let mut results = ClaimResults { created_consumer, ..ClaimResults::default() };
-    let old_last_id = stream.group(name)?.last_id;
-    if let Some(last) = options.last_id.filter(|last| *last > old_last_id) {
-        let entries_read = stream::entries_before(stream, last);
-        let group = stream.group_mut(name)?;
+    let group = stream.group_mut(name)?;
+    if let Some(last) = options.last_id.filter(|last| *last > group.last_id) {
         group.last_id = last;
-        group.entries_read = entries_read;
+        // As after XGROUP SETID, the lag is then derived from the ID, where that is possible.
+        group.entries_read = None;
         results.advanced_last_id = true;
     }
-    let group = stream.group(name)?;
     results.last_id = group.last_id;
     results.entries_read = group.entries_read;
     for &id in &options.ids {
