@@ -157,6 +157,9 @@ fn foreign_restores() -> Vec<Case> {
                 restores.push(Case { requests, payload: std::mem::take(&mut source.dump) });
             }
         }
+        source.run("FUNCTION LOAD REPLACE $library; FUNCTION DUMP", 0).expect("a payload");
+        let requests = "FUNCTION DELETE library; FUNCTION RESTORE $dump".to_owned();
+        restores.push(Case { requests, payload: std::mem::take(&mut source.dump) });
     }
     restores
 }

@@ -347,6 +347,12 @@ fn restore(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let codes = functions::read(payload).map_err(CommandError::err)?;
     libraries::restore_libraries(cx.server, &codes, policy).map_err(CommandError::err)?;
+    // Every replica reads Russet's own payload, but an older one would reject the version of the client's.
+    let portable = functions::dump(codes.iter().map(Vec::as_slice));
+    let mut argv = cx.argv.to_vec();
+    argv[2] = &portable;
+    let db = cx.db_index();
+    cx.server.propagation.instead(db, &argv);
     cx.server.keyspace.dirty += 1;
     cx.reply.ok();
     Ok(Outcome::Done)
