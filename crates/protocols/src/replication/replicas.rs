@@ -236,7 +236,8 @@ impl Replica {
         let has_redis_8_12 = self.capa_redis_8_12 || (self.is_redis() && redis_release >= REDIS_8_12);
         let has_timeseries = self.capa_timeseries || self.is_redis();
         let mut missing = match self.version {
-            _ if self.capa_russet => FeatureSet::EMPTY,
+            // `russet migrate` announces only the second capability.
+            _ if self.capa_russet || self.capa_redis_8_12 => FeatureSet::EMPTY,
             Some([major, minor, _]) => FeatureSet::missing_in_valkey((major, minor)),
             None => FeatureSet::missing_in_redis(redis_release),
         };
