@@ -1,5 +1,7 @@
 //! DUMP and RESTORE: serializing and deserializing a value.
 
+use std::collections::BTreeMap;
+
 use std::rc::Rc;
 
 use russet_core::internal::{TEMPLATE_RESTORE, has_sized_cells, restore_template};
@@ -241,8 +243,8 @@ fn feature_of_payload(payload: &[u8]) -> Option<Feature> {
 struct Propagated {
     /// The payload that replaces the client's.
     payload: Option<Vec<u8>>,
-    /// The expiring fields of a hash, if `payload` omits their times: Redis and Valkey share no format for those.
-    field_expiries: Vec<(Vec<u8>, i64)>,
+    /// The expiring fields of a hash by time, if `payload` omits the times: Redis and Valkey share no format for those.
+    field_expiries: BTreeMap<i64, Vec<Vec<u8>>>,
     /// What a replica needs in order to read the payload that it receives.
     feature: Option<Feature>,
 }
@@ -255,7 +257,8 @@ impl Propagated {
             let older = if has_expiring_fields(entry) {
                 for field in HashRef::of(entry).into_iter().flat_map(|hash| hash.iter()) {
                     let Some(at) = field.expire_at else { continue };
-                    propagated.field_expiries.push((field.name.as_bytes(&mut itoa::Buffer::new()).to_vec(), at));
+                    let name = field.name.as_bytes(&mut itoa::Buffer::new()).to_vec();
+                    propagated.field_expiries.entry(at).or_default().push(name);
                 }
                 dump_for_redis_7_0(entry)
             } else {
@@ -367,8 +370,12 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
             argv.push(b"ABSTTL");
         }
         cx.propagate_as(&argv);
-        for (name, at) in &propagated.field_expiries {
-            cx.propagate_as(&[b"HPEXPIREAT", key, at.to_string().as_bytes(), b"FIELDS", b"1", name]);
+        for (at, names) in &propagated.field_expiries {
+            let at = at.to_string();
+            let count = names.len().to_string();
+            let mut argv = vec![b"HPEXPIREAT".as_slice(), key, at.as_bytes(), b"FIELDS", count.as_bytes()];
+            argv.extend(names.iter().map(Vec::as_slice));
+            cx.propagate_as(&argv);
         }
         if arrives_blessed {
             cx.propagate_as(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
