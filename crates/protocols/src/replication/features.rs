@@ -205,6 +205,12 @@ impl Feature {
         if release == REDIS_8_0 {
             return Some("if it runs Redis 8, set repl-rdb-channel yes on it".to_owned());
         }
+        if release == (7, 4) {
+            return Some(
+                "if it runs Redis 8, set repl-rdb-channel yes on it; if 7.4, set replica-assumed-rdb-version 12"
+                    .to_owned(),
+            );
+        }
         let (major, minor) = release;
         let version = rdb_version_to_assume(release)?;
         Some(format!("if it runs Redis {major}.{minor} or later, set replica-assumed-rdb-version {version}"))

@@ -60,7 +60,9 @@ pub(super) async fn plan<'a>(
     let missing_login = |own: &Settings| {
         login.iter().filter(|(name, value)| own.value(name) != value && !arguments.skips(name)).cloned().collect()
     };
-    let oldest_redis = shard.old_servers().filter(|node| node.product().0 == "Redis").map(version).min();
+    // The smallest value fits them all. It is not always that of the oldest release: 8.0 has none, although 7.4 has.
+    let redis_releases = shard.old_servers().filter(|node| node.product().0 == "Redis").map(version);
+    let assumed_rdb_version = redis_releases.map(rdb_version_to_assume).min().flatten();
     check_rdb_channels(migration, shard, findings).await?;
     let mut all = Vec::new();
     for node in &shard.targets {
@@ -73,7 +75,7 @@ pub(super) async fn plan<'a>(
         capacity::check(arguments, master, node, maxmemory, findings);
         // After the switch, the old servers replicate this server.
         let assumed = "replica-assumed-rdb-version";
-        if let Some(rdb_version) = oldest_redis.and_then(rdb_version_to_assume)
+        if let Some(rdb_version) = assumed_rdb_version
             && own.value(assumed) == b"10"
         {
             changes.directives.push((assumed, rdb_version.to_string().into_bytes()));

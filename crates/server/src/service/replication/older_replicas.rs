@@ -124,9 +124,11 @@ fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
         let is_open = server.clients.get(client).is_some_and(|client| !client.flags.has(ClientFlags::CLOSING));
         if is_open {
             let name = name_of(&server.replication, &server.clients, client.0);
+            let advice = features.iter().find_map(Feature::advice_for_redis);
+            let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
             log::warning(&format!(
                 "Disconnecting replica {name}: {source} uses features that its version lacks ({features}). Upgrade the \
-                 replica"
+                 replica{advice}"
             ));
         }
         server.close_client(client, DISCARD_OUTPUT);
@@ -193,7 +195,7 @@ fn is_within_repl_timeout(server: &Server, then: MonoTime) -> bool {
 
 /// The features that a replica needs in order to load a snapshot of the keyspace. `VectorOptions` is never among them,
 /// because Redis loads such a field as plain HNSW. Nor are the features that depend on a release of Redis or Valkey:
-/// the snapshot's RDB version stands for them, and the replica itself rejects a version that it cannot read.
+/// the replica itself rejects an RDB version that it cannot read, and a snapshot for Valkey omits vector sets.
 fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     let mut features = FeatureSet::EMPTY;
     if keyspace.has_expiring_members() {
