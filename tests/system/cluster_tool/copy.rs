@@ -452,7 +452,7 @@ fn a_deletion_on_the_target_brings_the_scan_back_and_long_strings_keep_their_siz
     run(&lab, 1, &["ACL SETUSER default resetchannels"]);
     let copy = Running::start(&lab, "@0 @1 --changes replication");
     // The source does not take the feed for a replica of Redis 7.0, which would lack this operation.
-    run(&lab, 0, &["BITOP ONE bits a"]);
+    run(&lab, 0, &["BITOP ONE bits long"]);
     run(&lab, 1, &["DEL a"]);
     let log = copy.finish();
     assert!(log.contains("Repaired"), "{log}");

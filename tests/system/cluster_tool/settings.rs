@@ -233,8 +233,8 @@ fn add_node_checks_the_rights_of_masteruser_before_it_joins() {
 #[test]
 fn settings_from_outside_the_main_file_are_not_saved_unnoticed() {
     for (included, options, code, text) in [
-        ("user shop on", "", 1, "would not start"),
-        ("", "--user shop on", 1, "would not start"),
+        ("user shop on", "", 1, "CONFIG REWRITE could fail on them"),
+        ("", "--user shop on", 1, "CONFIG REWRITE could fail on them"),
         ("timeout 2000", "--include included", 0, "timeout in an included file restores"),
     ] {
         let mut lab = Lab::new();
