@@ -105,7 +105,7 @@ fn is_secret(words: &[Vec<u8>]) -> bool {
     match name.to_ascii_lowercase().as_slice() {
         b"user" => rest.iter().any(|rule| matches!(rule.first(), Some(b'>' | b'#'))),
         b"sentinel" => first.eq_ignore_ascii_case(b"auth-pass") || first.eq_ignore_ascii_case(b"sentinel-pass"),
-        // Whoever knows the new name of a command can run it.
+        // Any client that knows the new name of a command can run it.
         b"rename-command" => rest.iter().any(|new_name| !new_name.is_empty()),
         name => !first.is_empty() && Directive::find(name).is_some_and(|it| it.flags.contains(Flags::SENSITIVE)),
     }

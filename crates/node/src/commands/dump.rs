@@ -245,7 +245,7 @@ struct Propagated {
     payload: Option<Vec<u8>>,
     /// The expiring fields of a hash by time, if `payload` omits the times: Redis and Valkey share no format for those.
     field_expiries: BTreeMap<i64, Vec<Vec<u8>>>,
-    /// What a replica needs in order to read the payload that it receives.
+    /// The feature that a replica needs in order to read the propagated payload.
     feature: Option<Feature>,
 }
 

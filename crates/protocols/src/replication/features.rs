@@ -195,7 +195,7 @@ impl Feature {
         Some(Since { redis, valkey })
     }
 
-    /// What the operator can set if a Redis replica has the feature, although its handshake does not show that.
+    /// Advice on the setting that enables the feature for a Redis replica whose handshake does not show its release.
     pub fn advice_for_redis(self) -> Option<String> {
         let release = match self.since() {
             Some(since) => since.redis?,

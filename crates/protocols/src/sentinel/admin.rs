@@ -167,7 +167,7 @@ impl Sentinel {
             master.renamed.insert(command.clone(), to.to_owned());
         }
         let text = master.text(&self.names);
-        // Whoever knows the new name can run the command.
+        // The new name is a secret, because any client that knows it can run the command.
         self.emit_event(name, "+set", &format!("{text} rename-command {command} ******"));
         self.needs_save = true;
     }

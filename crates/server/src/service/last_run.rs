@@ -190,8 +190,10 @@ fn files_with(server: &Server, appendonly: bool) -> RunFiles {
         None => rdb_file.clone(),
     };
     let record = neighbor.with_file_name(format!(".{}.run", neighbor.file_name().unwrap_or_default().display()));
-    let mut aof_files =
-        aof.manifest.files().filter(|_| appendonly).map(|file| disk.absolute(&aof.names.path(&file.name)));
+    if !appendonly {
+        return RunFiles { record, snapshot: rdb_file, incremental: Vec::new() };
+    }
+    let mut aof_files = aof.manifest.files().map(|file| disk.absolute(&aof.names.path(&file.name)));
     let base = aof.manifest.base.as_ref().and_then(|_| aof_files.next());
     RunFiles { record, snapshot: base.unwrap_or(rdb_file), incremental: aof_files.collect() }
 }

@@ -141,7 +141,7 @@ impl<'a> IdsOptions<'a> {
     }
 }
 
-/// What XDELEX or XACKDEL has changed. It is propagated as XACK and XDEL, which every replica has.
+/// The changes of an XDELEX or XACKDEL. They are propagated as XACK and XDEL, which every replica has.
 #[derive(Default)]
 pub(super) struct Removals {
     /// The pending entries that each group has lost.
