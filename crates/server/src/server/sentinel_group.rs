@@ -23,7 +23,7 @@ pub(crate) struct SentinelGroup {
 pub(crate) struct Comparison {
     /// The last replication ID of the crashed process.
     pub(crate) crashed_replid: String,
-    /// For an AOF whose end has no position, the last offset of that history that it has recorded.
+    /// For an AOF whose end has no position, the last known offset of that history in it.
     pub(crate) torn_offset: Option<ReplOffset>,
     /// The number of promotable replicas of the crashed process.
     pub(crate) expected_replicas: usize,

@@ -132,7 +132,7 @@ pub struct AofSource {
     report: LoadReport,
     /// The replication position of the loaded data.
     position: Option<Position>,
-    /// The last position that any of the files has recorded.
+    /// The last position that is known in any of the files.
     last_known_position: Option<Position>,
     /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
@@ -318,7 +318,7 @@ impl AofSource {
             *checksum = checksum.next_file();
         }
         if let Some(position) = reader.last_known_position() {
-            self.last_known_position = Some(position.clone());
+            self.last_known_position = Some(position);
         }
         // An empty file keeps the position of the previous file.
         if reader.offset() > 0 {

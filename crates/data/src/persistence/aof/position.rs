@@ -10,8 +10,8 @@ use super::checksum;
 /// Begins a position annotation.
 const PREFIX: &str = "#REPL:";
 
-/// The AUX field of a load report that holds the last recorded position of an AOF that has no valid one, such as a torn
-/// file. Its value is that annotation.
+/// The AUX field of a load report that holds the last known position of an AOF that has no valid one, such as a torn
+/// file. Its value has the form of an annotation.
 pub const LAST_KNOWN_FIELD: &str = "russet-last-position";
 
 /// A position in a replication history.
@@ -54,8 +54,8 @@ impl Position {
 pub struct Tracker {
     /// The last position annotation. None if there was none, or if it marked the position as unknown.
     last: Option<PositionNote>,
-    /// The position of the last annotation that had one.
-    last_known: Option<Position>,
+    /// The position just before the last annotation that made it unknown.
+    before_unknown: Option<Position>,
     /// The total size of other annotations since the last position annotation.
     notes: u64,
     /// The end offset of the last annotation processed. It prevents counting an annotation twice if it is read again.
@@ -98,8 +98,8 @@ impl Tracker {
         }
         match Position::parse(line) {
             Some(position) => {
-                if position.is_some() {
-                    self.last_known.clone_from(&position);
+                if position.is_none() && self.last.is_some() {
+                    self.before_unknown = self.at(start);
                 }
                 self.last = position.map(|position| PositionNote { position, end });
                 self.notes = 0;
@@ -119,9 +119,9 @@ impl Tracker {
         }
     }
 
-    /// The last position that the file has recorded, even if commands with an unknown position follow it.
-    pub fn last_known(&self) -> Option<&Position> {
-        self.last_known.as_ref()
+    /// The last position that is known up to the offset `end`, even if commands with an unknown position follow it.
+    pub fn last_known(&self, end: u64) -> Option<Position> {
+        self.at(end).or_else(|| self.before_unknown.clone())
     }
 
     /// The replication position after loading the file up to the offset `end`. None if no position is known, or if
@@ -143,6 +143,18 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_known_position_includes_the_commands_after_its_annotation() {
+        let position = Position { replid: "a".repeat(40), offset: 1000, db: 0 };
+        let mut tracker = Tracker::default();
+        assert_eq!(tracker.last_known(0), None);
+        tracker.note(position.line().trim_end().as_bytes(), 0, 60);
+        assert_eq!(tracker.last_known(100).map(|known| known.offset), Some(1040));
+        tracker.note(b"#REPL:-", 160, 169);
+        tracker.note(b"#REPL:-", 200, 209);
+        assert_eq!(tracker.last_known(300).map(|known| known.offset), Some(1100));
+    }
 
     #[test]
     fn commands_advance_the_replication_offset_and_annotations_do_not() {

@@ -302,9 +302,9 @@ impl CommandReader {
         self.tracker.at(self.offset())
     }
 
-    /// The last position that the file has recorded so far.
-    pub fn last_known_position(&self) -> Option<&Position> {
-        self.tracker.last_known()
+    /// The last position that is known up to the current offset.
+    pub fn last_known_position(&self) -> Option<Position> {
+        self.tracker.last_known(self.offset())
     }
 
     /// The next commands.
