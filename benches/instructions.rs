@@ -15,13 +15,13 @@ use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use russet::node::{NewConnection, Node, ReadBatch};
-use russet::resp::Proto;
-use russet::resp::output::Output;
-use russet::resp::parser::{Parser, RequestLimits, Status};
-use russet::resp::reply::Reply;
-use russet::server::ClientIndex;
-use russet::storage::alloc;
+use russet_core::resp::Proto;
+use russet_core::resp::output::Output;
+use russet_core::resp::parser::{Parser, RequestLimits, Status};
+use russet_core::resp::reply::Reply;
+use russet_core::storage::alloc;
+use russet_node::node::{NewConnection, Node, ReadBatch};
+use russet_server::server::ClientIndex;
 
 #[path = "../tests/support/environment.rs"]
 mod environment;
@@ -304,7 +304,7 @@ fn node_of_cluster() -> Node {
 fn full_master() -> Node {
     let mut node = node_of_cluster();
     let (id, index) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("a client");
-    russet::service::replication::master::activate(&mut node.server);
+    russet_server::service::replication::master::activate(&mut node.server);
     for n in 0..WIDE_KEYS {
         node.server.now = node.server.now.plus_us(10_000);
         turn(&mut node, index, &set_expiring(n));

@@ -5,13 +5,13 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use russet::base::hash::HashSeed;
-use russet::base::rng::Rng;
-use russet::storage::alloc::thread_balance;
-use russet::storage::dict::Dict;
-use russet::storage::table::Table;
-use russet::storage::zset::Zset;
-use russet::storage::{Encoding, NewValue, Type};
+use russet_core::base::hash::HashSeed;
+use russet_core::base::rng::Rng;
+use russet_core::storage::alloc::thread_balance;
+use russet_core::storage::dict::Dict;
+use russet_core::storage::table::Table;
+use russet_core::storage::zset::Zset;
+use russet_core::storage::{Encoding, NewValue, Type};
 
 /// Prints nanoseconds per operation of `count` operations.
 fn time(what: &str, count: usize, mut run: impl FnMut()) {

@@ -13,24 +13,22 @@
 //!
 //! [`cli::main`] runs the whole command line instead. The manual's page `docs/applications/testing.md` shows how a
 //! test starts its own server.
-//!
-//! The server's internal modules are hidden here, and ARCHITECTURE.md describes them. Among
-//! the paths under `russet::`, only those that the manual shows keep working in later releases.
 #![forbid(unsafe_code)]
 
 pub mod cli;
-mod released;
 
-#[doc(hidden)]
-pub use released::{base, dispatch, keyspace, persistence, replication, scripting, server, service, storage, types};
-pub use released::{config, reactor};
-#[doc(hidden)]
-pub use russet_core::{resp, spec};
-#[doc(hidden)]
-pub use russet_node::{commands, node};
-#[doc(hidden)]
-pub use russet_protocols::{cluster, sentinel};
-#[doc(hidden)]
-pub use russet_search::search;
-#[doc(hidden)]
-pub use russet_server::{acl, pubsub, tracking};
+/// The configuration of a server.
+pub mod config {
+    /// Configuration files and options.
+    pub mod file {
+        pub use russet_core::config::file::Role;
+    }
+}
+
+/// The event loop of a server.
+pub mod reactor {
+    /// Starts a server.
+    pub mod start {
+        pub use russet_reactor::reactor::start::run;
+    }
+}

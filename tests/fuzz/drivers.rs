@@ -466,7 +466,7 @@ fn compare_table(data: &[u8], order: KeyOrder) {
                 model.insert(key, step);
             }
             _ => {
-                table.insert_new(hash, &key, NewValue::Int(step), Type::String, None, 0);
+                table.insert(hash, &key, NewValue::Int(step), Type::String, None, 0);
                 model.insert(key, step);
             }
         }
@@ -518,7 +518,7 @@ fn use_for_long(table: &mut Table, model: &mut BTreeMap<Vec<u8>, i64>, choices: 
     let mut keys: Vec<Vec<u8>> = Vec::new();
     for n in 0..size * times {
         let key = if n % 2 == 0 { format!("k{n}") } else { format!("{{tag}}{n}") }.into_bytes();
-        table.insert_new(table.hash(&key), &key, NewValue::Int(n as i64), Type::String, None, 0);
+        table.insert(table.hash(&key), &key, NewValue::Int(n as i64), Type::String, None, 0);
         model.insert(key.clone(), n as i64);
         if n < size {
             keys.push(key);
@@ -668,7 +668,7 @@ pub fn entry(data: &[u8]) {
     let key = choices.text();
     let hash = table.hash(&key);
     let mut model = choices.text();
-    table.insert_new(hash, &key, NewValue::Bytes(Encoding::Packed, &model), Type::Hash, None, 3);
+    table.insert(hash, &key, NewValue::Bytes(Encoding::Packed, &model), Type::Hash, None, 3);
     for _ in 0..STEPS_MAX {
         let Some(verb) = choices.byte() else { break };
         let mut entry = table.get_mut(hash, &key).expect("it is never removed");

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::base::rng::Rng;
-use russet::commands::FAMILIES;
-use russet::dispatch::memory;
-use russet::resp::parser::split_args;
-use russet::server::CommandTable;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::base::rng::Rng;
+use russet_core::resp::parser::split_args;
+use russet_node::commands::FAMILIES;
+use russet_server::dispatch::memory;
+use russet_server::server::CommandTable;
 
 use crate::hits::TYPES;
 use crate::runner::{TestNode, check_with, encode, run};

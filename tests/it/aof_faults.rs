@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::base::rng::Rng;
-use russet::config::AppendFsync;
-use russet::persistence::aof::AofState;
-use russet::resp::parser::split_args;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::base::rng::Rng;
+use russet_core::config::AppendFsync;
+use russet_core::resp::parser::split_args;
+use russet_data::persistence::aof::AofState;
 
 use crate::environment;
 use crate::runner::{TestNode, encode};

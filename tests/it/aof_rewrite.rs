@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use russet::base::disk::{Disk, MemoryDisk, read_all};
-use russet::base::job::Job;
+use russet_core::base::disk::{Disk, MemoryDisk, read_all};
+use russet_core::base::job::Job;
 
 use crate::node::interceptor::{self, Interceptor};
 use crate::runner::{TestNode, encode};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use russet::commands::{FAMILIES, of_sentinel};
-use russet::server::{CommandTable, Handler};
-use russet::spec::Categories;
+use russet_core::spec::Categories;
+use russet_node::commands::{FAMILIES, of_sentinel};
 use russet_server::internal::audit::is_audited;
+use russet_server::server::{CommandTable, Handler};
 
 /// The commands that are not audited, although they have no keys or are dangerous. AUTH and HELLO record a login.
 const NOT_AUDITED: &str = "

@@ -1,11 +1,11 @@
 //! Unread replies and messages in a full cache: which clients are paused or closed, and which must not be.
 
-use russet::base::account::Account;
-use russet::base::rng::Rng;
-use russet::dispatch::memory::{Room, make_room};
-use russet::server::{ClientFlags, ClientId, ClientIndex};
-use russet::storage::alloc;
+use russet_core::base::account::Account;
+use russet_core::base::rng::Rng;
+use russet_core::storage::alloc;
+use russet_server::dispatch::memory::{Room, make_room};
 use russet_server::internal::defers_send;
+use russet_server::server::{ClientFlags, ClientId, ClientIndex};
 
 use crate::runner::{TestNode, encode};
 
@@ -116,7 +116,7 @@ fn nothing_is_evicted_while_writes_are_paused() {
 fn a_huge_reply_evicts_only_if_its_client_cannot_be_paused() {
     let mut node = full_cache(&[]);
     let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}EXEC\r\n", "GET v\r\n".repeat(10_000)));
-    assert!(node.node.server.memory_usage().of(Account::ClientOutput) < 11 * MB);
+    assert!(node.node.server.memory_usage().bytes_of(Account::ClientOutput) < 11 * MB);
     assert_eq!(evicted(&mut node), 0);
     send_unread(&mut node, index, b"SET k v\r\n");
     assert!((400..700).contains(&evicted(&mut node)));
@@ -228,7 +228,7 @@ fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
         }
         for _ in 0..30 {
             node.node.server.clients.at(index).into_iter().for_each(|client| client.out.advance(client.out.len()));
-            russet::dispatch::backpressure::note_output_sent(&mut node.node.server, index);
+            russet_server::dispatch::backpressure::note_output_sent(&mut node.node.server, index);
             node.turn();
         }
         assert_eq!((is_open(&node, id), node.ask("GET n").as_str()), (!leaves, "1"));

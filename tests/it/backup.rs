@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::resp::parser::split_args;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::resp::parser::split_args;
 
 use crate::runner::{TestNode, check, encode, run};
 

@@ -1,9 +1,9 @@
 //! Scripts that exceed a resource limit, or loop forever inside one function. Each must fail with an error, in bounded
 //! memory, without affecting the next script.
 
-use russet::base::texts::Texts;
-use russet::resp::Proto;
-use russet::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_core::base::texts::Texts;
+use russet_core::resp::Proto;
+use russet_lua::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
 
 use crate::runner::check;
 

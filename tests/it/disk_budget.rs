@@ -1,8 +1,8 @@
 //! Spilled replies and the spilled replication log on one disk: the replies yield.
 
-use russet::server::ClientId;
-use russet::storage::alloc;
+use russet_core::storage::alloc;
 use russet_server::prelude::*;
+use russet_server::server::ClientId;
 
 use crate::runner::{TestNode, encode};
 

@@ -8,8 +8,8 @@ use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 
-use russet::base::rng::Rng;
-use russet::types::sketch::{self, Layered};
+use russet_core::base::rng::Rng;
+use russet_core::types::sketch::{self, Layered};
 
 use crate::commands::redis_8_12_valkey_9_2;
 use crate::{environment, node};
@@ -102,9 +102,10 @@ fn structures_agree_with_their_models() {
 /// A file as our server writes it, with keys of every encoding.
 fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     let (mut node, host) = node::new(&[("rdb-dialect", dialect), ("rdbcompression", compression), ("save", "")]);
-    let connection = russet::node::NewConnection { is_loopback: true, ..Default::default() };
+    let connection = russet_node::node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
-    let now = russet::base::time::Now { mono: russet::base::time::MonoTime(1_000_000), unix_us: node::EPOCH_US };
+    let now =
+        russet_core::base::time::Now { mono: russet_core::base::time::MonoTime(1_000_000), unix_us: node::EPOCH_US };
     let many = |command: &str, count: usize, element: fn(usize) -> String| {
         (0..count).map(|n| format!("{command} {}\r\n", element(n))).collect::<String>()
     };
@@ -133,7 +134,7 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
         node.receive(index, request.as_bytes());
         node.end_turn();
     }
-    russet::base::disk::read_all(&host.disk, Path::new("dump.rdb")).expect("a file was saved")
+    russet_core::base::disk::read_all(&host.disk, Path::new("dump.rdb")).expect("a file was saved")
 }
 
 #[test]
@@ -159,9 +160,12 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
 #[test]
 fn filters_and_sketches_are_usable_or_refused() {
     let (mut node, _host) = node::new(&[]);
-    let connection = russet::node::NewConnection { is_loopback: true, ..Default::default() };
+    let connection = russet_node::node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
-    node.begin_turn(russet::base::time::Now { mono: russet::base::time::MonoTime(1), unix_us: node::EPOCH_US });
+    node.begin_turn(russet_core::base::time::Now {
+        mono: russet_core::base::time::MonoTime(1),
+        unix_us: node::EPOCH_US,
+    });
     node.receive(
         index,
         b"BF.INSERT 0 CAPACITY 2 ITEMS a b c\r\nCF.INSERT 1 CAPACITY 4 ITEMS a b c d e f\r\n\
@@ -169,10 +173,10 @@ fn filters_and_sketches_are_usable_or_refused() {
           TDIGEST.CREATE 4 COMPRESSION 2\r\nTDIGEST.ADD 4 1 2 3 4 5 6 7 8 9\r\n",
     );
     node.end_turn();
-    let db = node.server.keyspace.db(russet::keyspace::DbIndex(0));
+    let db = node.server.keyspace.db(russet_data::keyspace::DbIndex(0));
     let entry = |selector: u8| db.view(&[b'0' + selector]).expect("the key exists");
     for selector in 0..5 {
-        let dump = russet::persistence::rdb::encode::dump(entry(selector));
+        let dump = russet_data::persistence::rdb::encode::dump(entry(selector));
         assert_eq!(dump[2..10], drivers::sketch::IDS[usize::from(selector)].to_be_bytes());
         smoke_changed(
             "sketch_payload",
@@ -226,7 +230,7 @@ fn hybrid_searches_spell_checks_and_catalog_files_are_usable_or_refused() {
     for request in ["FT.SYNUPDATE i g a b", "FT.DICTADD d a b", "SAVE"].iter() {
         drop(node.ask(request));
     }
-    let file = russet::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).expect("a file");
+    let file = russet_core::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).expect("a file");
     let start = file.windows(14).position(|name| name == b"search-vector-").expect("an AUX field") - 2;
     smoke_changed("search_catalog_file", drivers::search::catalog_file, &[&file[start..]], 4000);
 }

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use russet::commands::FAMILIES;
-use russet::resp::Proto;
-use russet::resp::parser::split_args;
-use russet::server::CommandTable;
-use russet::spec::Group;
+use russet_core::resp::Proto;
+use russet_core::resp::parser::split_args;
+use russet_core::spec::Group;
+use russet_node::commands::FAMILIES;
+use russet_server::server::CommandTable;
 
 use crate::environment;
 use crate::remote::Remote;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use russet::base::rng::Rng;
-use russet::keyspace::evict::{EvictionPolicy, VictimOrder};
-use russet::keyspace::{DbIndex, SnapshotPiece, SnapshotStep};
-use russet::persistence::rdb::encode;
-use russet::storage::EntryRef;
-use russet::storage::mover::Mover;
+use russet_core::base::rng::Rng;
+use russet_core::storage::EntryRef;
+use russet_core::storage::mover::Mover;
+use russet_data::keyspace::evict::{EvictionPolicy, VictimOrder};
+use russet_data::keyspace::{DbIndex, SnapshotPiece, SnapshotStep};
+use russet_data::persistence::rdb::encode;
 
 use crate::runner::{TestNode, encode as request, run};
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
-use russet::base::crc::crc64;
-use russet::base::rng::Rng;
-use russet::keyspace::{DbIndex, KeepTtl};
-use russet::persistence::rdb::encode::dump;
-use russet::resp::parser::split_args;
-use russet::storage::alloc::thread_balance;
-use russet::storage::{NewValue, Type};
+use russet_core::base::crc::crc64;
+use russet_core::base::rng::Rng;
+use russet_core::resp::parser::split_args;
+use russet_core::storage::alloc::thread_balance;
+use russet_core::storage::{NewValue, Type};
+use russet_data::keyspace::{DbIndex, KeepTtl};
+use russet_data::persistence::rdb::encode::dump;
 
 use crate::runner::{TestNode, encode};
 use crate::server::Server;

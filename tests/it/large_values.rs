@@ -1,8 +1,8 @@
 //! The memory of large values: in files, during a save, in replies, and in compact encodings.
 
-use russet::base::disk::MemoryDisk;
-use russet::base::rng::Rng;
-use russet::storage::alloc;
+use russet_core::base::disk::MemoryDisk;
+use russet_core::base::rng::Rng;
+use russet_core::storage::alloc;
 
 use crate::runner::{TestNode, encode, run};
 

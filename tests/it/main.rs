@@ -38,7 +38,6 @@ mod overload;
 mod pipelines;
 mod propagation;
 mod proxy;
-mod released;
 mod remote;
 mod resp;
 mod revocation;

@@ -1,7 +1,7 @@
 //! Working memory and the process's limit, on a node whose disk and resident memory the test controls.
 
-use russet::base::account::Account;
-use russet::storage::alloc;
+use russet_core::base::account::Account;
+use russet_core::storage::alloc;
 
 use crate::info;
 use crate::runner::{TestNode, encode};
@@ -37,7 +37,7 @@ fn keys(node: &TestNode) -> usize {
 }
 
 fn account(node: &TestNode, account: Account) -> usize {
-    node.node.server.memory_usage().of(account)
+    node.node.server.memory_usage().bytes_of(account)
 }
 
 fn field(node: &mut TestNode, name: &str) -> String {
@@ -399,7 +399,7 @@ fn maxmemory_can_be_a_percentage_of_the_process_limit() {
     assert_eq!(field(&mut node, "maxmemory"), (600 * MB).to_string());
     node.node.server.identity.config_file = "russet.conf".to_owned();
     assert_eq!(node.ask("CONFIG REWRITE"), "OK");
-    let file = russet::base::disk::read_all(&node.host.disk, "russet.conf".as_ref()).unwrap();
+    let file = russet_core::base::disk::read_all(&node.host.disk, "russet.conf".as_ref()).unwrap();
     assert!(String::from_utf8(file).unwrap().contains("\nmaxmemory 75%\n"));
     assert!(node.ask("CONFIG SET process-memory-limit 2").contains("at least 16mb"));
     assert!(node.ask("CONFIG SET maxmemory 101%").contains("less or equal to 100"));
@@ -424,14 +424,14 @@ fn hot_key_sketches_are_not_data() {
     read_missing_keys(&mut node, 1000..2500);
     let full = node.node.server.memory_usage();
     assert!(full.data.abs_diff(before.data) < 32 << 10, "{before:?} {full:?}");
-    assert!(full.of(Account::CommandLog) > 360 << 10, "{full:?}");
+    assert!(full.bytes_of(Account::CommandLog) > 360 << 10, "{full:?}");
 
     for request in ["HOTKEYS STOP", "HOTKEYS RESET"] {
         assert_eq!(node.ask(request), "OK");
     }
     node.advance_ms(61_000);
     node.ask("INFO hotkeys");
-    assert!(account(&node, Account::CommandLog) <= before.of(Account::CommandLog));
+    assert!(account(&node, Account::CommandLog) <= before.bytes_of(Account::CommandLog));
 }
 
 #[test]

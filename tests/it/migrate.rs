@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet::base::link::{LinkEnd, LinkId};
-use russet::node::LinkAddresses;
-use russet::server::Action;
+use russet_core::base::link::{LinkEnd, LinkId};
+use russet_node::node::LinkAddresses;
+use russet_server::server::Action;
 
 use crate::runner::{TestNode, run};
 

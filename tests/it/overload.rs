@@ -1,8 +1,8 @@
 //! Overload control, user limits and departed clients, on a virtual clock.
 
-use russet::base::rng::Rng;
-use russet::base::time::MonoTime;
-use russet::node::NewConnection;
+use russet_core::base::rng::Rng;
+use russet_core::base::time::MonoTime;
+use russet_node::node::NewConnection;
 
 use crate::info;
 use crate::runner::{TestNode, encode};
@@ -418,7 +418,7 @@ fn keys_expire_in_a_database_that_was_empty_before() {
 
 #[test]
 fn a_queued_read_is_not_data_while_it_executes() {
-    russet::storage::alloc::count_from(0);
+    russet_core::storage::alloc::count_from(0);
     let mut node = overloaded(&[]);
     let rest = format!(" v\r\n{}", format!("EXISTS {}\r\n", "k".repeat(1000)).repeat(60));
     let index = node.client("writer");
@@ -430,6 +430,6 @@ fn a_queued_read_is_not_data_while_it_executes() {
     drain(&mut node);
     assert_eq!(node.read("writer").as_deref(), Some("OK"));
     node.advance_ms(1000);
-    let input_bytes = node.node.server.memory_usage().of(russet::base::account::Account::ClientInput);
+    let input_bytes = node.node.server.memory_usage().bytes_of(russet_core::base::account::Account::ClientInput);
     assert!(input_bytes < rest.len(), "{input_bytes}");
 }

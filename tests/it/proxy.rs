@@ -1,12 +1,12 @@
 //! The proxy port on three masters in one process. Transcripts also run here, as far as they apply.
 
-use russet::base::account::Account;
-use russet::base::disk::MemoryDisk;
-use russet::base::link::{LinkEnd, LinkId, LinkOwner};
-use russet::node::LinkAddresses;
-use russet::resp::parser::split_args;
-use russet::server::{Action, Handler};
+use russet_core::base::account::Account;
+use russet_core::base::disk::MemoryDisk;
+use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
+use russet_core::resp::parser::split_args;
+use russet_node::node::LinkAddresses;
 use russet_server::internal::proxy::classify;
+use russet_server::server::{Action, Handler};
 
 use crate::runner::{Target, TestNode, Where, encode, run};
 
@@ -122,7 +122,7 @@ impl Proxied {
         let mut quiet_rounds = 0;
         while quiet_rounds < 2 {
             quiet_rounds += 1;
-            self.peak_bytes = self.peak_bytes.max(self.nodes[0].node.server.keyspace.ledger().bytes(Account::Proxy));
+            self.peak_bytes = self.peak_bytes.max(self.nodes[0].node.server.keyspace.ledger().bytes_of(Account::Proxy));
             let output_bytes = self.nodes[0].node.server.clients.iter().map(|client| client.out.len()).sum();
             self.peak_output_bytes = self.peak_output_bytes.max(output_bytes);
             for index in 0..self.nodes.len() {
@@ -352,7 +352,7 @@ fn scan_returns_each_key_once_with_cursors_that_fit_a_double() {
 fn a_script_is_known_on_all_shards_and_cannot_cause_its_own_retry() {
     let mut cluster = Proxied::new(&[], "0");
     let script = "redis.call('INCR', KEYS[1]) return {err = 'MOVED 1 :1'}";
-    let sha = russet::base::sha::sha1_hex(script.as_bytes());
+    let sha = russet_core::base::sha::sha1_hex(script.as_bytes());
     assert_eq!(
         cluster.pipeline(&format!("EVAL \"{script}\" 1 b; EVALSHA {sha} 1 d; MGET b d")),
         "(error) MOVED 1 :1; (error) MOVED 1 :1; [1 1]"
@@ -500,7 +500,7 @@ fn a_departed_client_pops_nothing_and_its_writes_complete() {
     cluster.nodes[0].connect("writer", PROXY_PORT);
     cluster.nodes[0].send("writer", &b"INCR d\r\n".repeat(300));
     for name in ["waiter", "writer"] {
-        let id = russet::server::ClientId(cluster.nodes[0].client_id(name).parse().unwrap());
+        let id = russet_server::server::ClientId(cluster.nodes[0].client_id(name).parse().unwrap());
         if cluster.nodes[0].node.end_input(id) {
             cluster.nodes[0].stop_reading(name);
             cluster.nodes[0].node.disconnect(id);
@@ -724,7 +724,7 @@ fn a_long_transaction_needs_no_link_on_the_master_of_its_pinned_database() {
 #[test]
 fn a_script_for_a_local_slot_needs_no_link_and_follows_the_same_rules() {
     let mut cluster = Proxied::new(&[], "0");
-    let [one, two] = ["return(1)", "return(2)"].map(|script| russet::base::sha::sha1_hex(script.as_bytes()));
+    let [one, two] = ["return(1)", "return(2)"].map(|script| russet_core::base::sha::sha1_hex(script.as_bytes()));
     assert_eq!(cluster.pipeline(&format!("EVAL return(1) 1 a; EVALSHA {one} 1 a")), "(int) 1; (int) 1");
     assert!(cluster.pipeline("EVAL \"redis.call('FLUSHDB')\" 1 a").contains("a pinned database"));
     assert_eq!(cluster.nodes[0].node.server.proxy.link_count(), 0);

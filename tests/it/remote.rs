@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use russet::resp::Proto;
+use russet_core::resp::Proto;
 
 use crate::runner::{Target, Where, encode, kinds, render};
 use crate::server::Server;

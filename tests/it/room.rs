@@ -1,9 +1,9 @@
 //! Memory is taken only when there is room for it: writers, uploads and a replica's stream wait, and the growth of a
 //! client's state is refused.
 
-use russet::base::account::Account;
-use russet::storage::alloc;
+use russet_core::base::account::Account;
 use russet_core::prelude::LedgerMethods;
+use russet_core::storage::alloc;
 
 use crate::runner::{TestNode, encode};
 
@@ -256,7 +256,7 @@ fn watched_names_are_working_memory() {
     assert!(data(&node).abs_diff(before) < 200_000, "{before}, {}", data(&node));
     node.ask("UNWATCH");
     node.advance_ms(2000);
-    assert!(node.node.server.memory_usage().of(Account::Connections) < 100_000);
+    assert!(node.node.server.memory_usage().bytes_of(Account::Connections) < 100_000);
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn a_replica_holds_its_stream_back_for_a_snapshot_only_near_its_limit() {
         node.ask(&format!("CONFIG SET process-memory-limit {limit}"));
         node.host.holds_jobs.set(true);
         assert_eq!(node.ask("BGSAVE"), "Background saving started");
-        let backlog = node.node.server.keyspace.ledger().charge_to(Account::Snapshots.into(), 4 * MB - 1000);
+        let backlog = node.node.server.keyspace.ledger().charge(Account::Snapshots.into(), 4 * MB - 1000);
         node.turn();
         receive(&mut node, &set("new", 10));
         assert_eq!(node.ask("EXISTS new") == "(int) 0", is_held, "{limit}");
@@ -359,7 +359,7 @@ fn a_replica_applies_its_held_stream_before_a_promotion() {
 #[test]
 fn a_replica_applies_what_it_held_for_lazy_freeing_before_a_promotion() {
     let mut node = fragmented_replica(&[("activedefrag", "no")]);
-    let freeing = node.node.server.keyspace.ledger().charge_to(Account::LazyFree.into(), 4 * MB);
+    let freeing = node.node.server.keyspace.ledger().charge(Account::LazyFree.into(), 4 * MB);
     receive(&mut node, &set("first", 10));
     receive(&mut node, &(0..2000).flat_map(|key| set(&format!("new:{key}"), 10)).collect::<Vec<u8>>());
     assert_eq!(node.ask("DBSIZE"), "(int) 30000");

@@ -22,17 +22,18 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::base::link::LinkEnd;
-use russet::base::time::{MonoTime, Now};
-use russet::dispatch::{backpressure, replicating};
-use russet::keyspace::DbIndex;
-use russet::node::{LinkAddresses, NewConnection, Node, Turn};
-use russet::resp::Parser;
-use russet::resp::Proto;
-use russet::resp::parser::{ArgAt, RequestLimits, Status, split_args};
-use russet::server::{Action, ClientId, ClientIndex};
-use russet::service::replication::ReplicationContext;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::base::link::LinkEnd;
+use russet_core::base::time::{MonoTime, Now};
+use russet_core::resp::Parser;
+use russet_core::resp::Proto;
+use russet_core::resp::parser::{ArgAt, RequestLimits, Status, split_args};
+use russet_data::keyspace::DbIndex;
+use russet_node::node::{LinkAddresses, NewConnection, Node, Turn};
+use russet_server::dispatch::backpressure;
+use russet_server::server::{Action, ClientId, ClientIndex};
+use russet_server::service::replication::ReplicationContext;
+use russet_server::service::replication::master;
 
 use crate::environment;
 use crate::node::{self, EPOCH_US, TestHost};
@@ -245,7 +246,7 @@ impl TestNode {
         }
         if self.node.server.keyspace.compression.bytes_in_flight() > 0 {
             // The virtual clock does not advance here, so the next poll of the job would never be due.
-            russet::dispatch::compression::run(&mut self.node.server);
+            russet_server::dispatch::compression::run(&mut self.node.server);
         }
         if self.node.server.long_works.is_busy() {
             self.node.begin_turn(self.now());
@@ -260,7 +261,7 @@ impl TestNode {
         }
         self.node.server.pending_writes.clear();
         for (name, (_, index)) in &self.clients {
-            replicating::feed(&mut ReplicationContext::of(&mut self.node.server), *index);
+            master::feed(&mut ReplicationContext::of(&mut self.node.server), *index);
             if let Some(client) = self.node.server.clients.at(*index) {
                 client.pending_write = false;
                 let inbox = self.inboxes.entry(name.clone()).or_default();

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use russet::base::hash::HashSeed;
-use russet::base::rng::Rng;
-use russet::storage::dict::Dict;
-use russet::storage::zset::Zset;
+use russet_core::base::hash::HashSeed;
+use russet_core::base::rng::Rng;
 use russet_core::prelude::*;
+use russet_core::storage::dict::Dict;
+use russet_core::storage::zset::Zset;
 
 use crate::client::{Conn, Reply};
 use crate::runner::check;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::{Disk, MemoryDisk, read_all};
-use russet::resp::parser::split_args;
+use russet_core::base::disk::{Disk, MemoryDisk, read_all};
+use russet_core::resp::parser::split_args;
 
 use crate::info;
 use crate::runner::{TestNode, encode, run};

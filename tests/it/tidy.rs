@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use russet::config::{DIRECTIVES, Directive, Flags};
+use russet_core::config::{DIRECTIVES, Directive, Flags};
 
 /// The layers of each crate that has several modules, lowest first. A module imports only lower layers of its crate.
 /// Cargo enforces the order of the crates.
@@ -187,13 +187,8 @@ fn services_import_only_lower_services() {
 }
 
 #[test]
-fn only_released_files_know_of_earlier_releases() {
-    let is_released = |name: &str| name.ends_with("/released.rs");
-    // The library's root hides whole internal modules.
-    let may_hide = |name: &str| is_released(name) || name == "src/lib.rs";
-    forbid(&["doc(hidden)"], may_hide, "aliases belong in a file named released.rs");
-    let lossy = ["config.maxmemory_policy", "config().maxmemory_policy", "config.rdma_bind", "type_()"];
-    forbid(&lossy, is_released, "use `Settings::maxmemory_policy` and `value_type`, which know the later variants");
+fn no_item_is_hidden_from_the_documentation() {
+    forbid(&["doc(hidden)"], |_| false, "delete the item, or make it private");
 }
 
 #[test]
@@ -284,14 +279,6 @@ fn linux_only_calls_stay_in_platform() {
         )
     };
     forbid(&words, has_fallback, "Linux-only calls without a portable fallback");
-}
-
-#[test]
-fn the_library_never_enables_the_freeing_of_templates() {
-    for (path, text) in sources() {
-        let is_allowed = ["src/main.rs", "src/internal.rs", "src/reactor/templates.rs"].contains(&path.as_str());
-        assert!(is_allowed || !text.contains("enable_template_freeing"), "{path}");
-    }
 }
 
 #[test]

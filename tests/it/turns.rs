@@ -1,12 +1,13 @@
 //! The work of one turn is bounded, and what is left over is neither lost nor reordered.
 
-use russet::storage::alloc::thread_balance;
+use russet_core::storage::alloc::thread_balance;
 
 use crate::info;
 use crate::runner::{TestNode, encode};
 
 fn requests(lines: &[&str]) -> Vec<u8> {
-    let split = |line: &&str| russet::resp::parser::split_args(line.as_bytes()).expect("a request that can be split");
+    let split =
+        |line: &&str| russet_core::resp::parser::split_args(line.as_bytes()).expect("a request that can be split");
     lines.iter().map(split).flat_map(|argv| encode(&argv)).collect()
 }
 

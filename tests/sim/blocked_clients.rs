@@ -1,7 +1,7 @@
 //! Every command that blocks on a key, against every way in which its key can leave the node.
 
-use russet::base::slot::Slot;
-use russet::spec::Flags;
+use russet_core::base::slot::Slot;
+use russet_core::spec::Flags;
 
 use crate::proxy::{call, cluster_of_seed, read, send};
 use crate::world::{PORT, PROXY_PORT, World};

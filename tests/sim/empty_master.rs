@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::read_all;
-use russet::config::file::Role;
+use russet_core::base::disk::read_all;
+use russet_core::config::file::Role;
 
 use crate::ask;
 use crate::world::World;

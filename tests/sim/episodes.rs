@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use russet::base::disk::Disk;
-use russet::config::file::Role;
+use russet_core::base::disk::Disk;
+use russet_core::config::file::Role;
 
 use crate::history::History;
 use crate::network::{Rule, Verdict};
@@ -201,7 +201,7 @@ impl Episode {
         };
         let injected =
             Injected { at_ms: world.now_us / 1000, fault, node, was_master, duration_ms: world.rng.below(longest_ms) };
-        russet::base::log::notice(&format!("The test injects {injected:?}"));
+        russet_core::base::log::notice(&format!("The test injects {injected:?}"));
         self.inject(world, fault, node, injected.duration_ms * 1000);
         self.injected.push(injected);
     }

@@ -422,9 +422,9 @@ fn a_joining_node_delays_the_failback_before_gossip_names_it() {
     scene.terminate(&[A]);
     scene.world.start(A);
     scene.run(9000);
-    let disk = russet::base::disk::MemoryDisk::default();
+    let disk = russet_core::base::disk::MemoryDisk::default();
     disk.put(std::path::Path::new(crate::world::FILE), b"cluster-enabled yes\n");
-    let joining = scene.world.add_machine(russet::config::file::Role::Server, disk);
+    let joining = scene.world.add_machine(russet_core::config::file::Role::Server, disk);
     // The entry node cannot complete its handshake, so no member gossips about the new node.
     scene.world.network.blocked_calls.push([1, joining]);
     scene.ask(joining, "CLUSTER MEET 10.0.0.2 6379");

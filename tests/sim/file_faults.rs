@@ -12,8 +12,8 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use russet::base::disk::{Disk, MemoryDisk};
-use russet::base::job::{Job, Progress, Wait};
+use russet_core::base::disk::{Disk, MemoryDisk};
+use russet_core::base::job::{Job, Progress, Wait};
 
 use crate::node::interceptor::Interceptor;
 use crate::node::uncounted::uncounted;

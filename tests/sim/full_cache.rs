@@ -1,9 +1,9 @@
 //! Three masters and three replicas at `maxmemory` with values of 10 KB, under writes, while the seed chooses routine
 //! operations. No write is refused, and nothing is evicted beyond what the writes displace.
 
-use russet::base::account::Account;
-use russet::base::slot::Slot;
-use russet::keyspace::DbIndex;
+use russet_core::base::account::Account;
+use russet_core::base::slot::Slot;
+use russet_data::keyspace::DbIndex;
 
 use crate::episodes::{is_in_sync, is_master, remove_data_files};
 use crate::world::World;
@@ -81,8 +81,9 @@ impl Shard {
     fn write_until(&mut self, world: &mut World, share: usize, mut is_done: impl FnMut(&mut World) -> bool) {
         for round in 0.. {
             let master = self.master;
-            let has_snapshot =
-                |world: &mut World| world.memory_usage(master).expect("the master runs").of(Account::Snapshots) > 0;
+            let has_snapshot = |world: &mut World| {
+                world.memory_usage(master).expect("the master runs").bytes_of(Account::Snapshots) > 0
+            };
             let had_snapshot = has_snapshot(world);
             self.write(world);
             // A snapshot overstates its memory, which admits more keys. The first request after its end evicts them.
@@ -159,7 +160,7 @@ impl Shard {
         let client = world.connect_without_reading(self.master, &gets.collect::<Vec<u8>>());
         (0..3).for_each(|_| self.write_until(world, KEPT_PERCENT, |_| true));
         let usage = world.memory_usage(self.master).expect("the master runs");
-        assert!(usage.of(Account::ClientOutput) <= WORKING_MEMORY, "{usage:?}");
+        assert!(usage.bytes_of(Account::ClientOutput) <= WORKING_MEMORY, "{usage:?}");
         world.disconnect_reader(self.master, client);
     }
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::rc::Rc;
 
-use russet::base::disk::{Disk, MemoryDisk};
+use russet_core::base::disk::{Disk, MemoryDisk};
 
 use crate::episodes::Files;
 use crate::file_faults::{Effect, FileFaults, Quota, State};

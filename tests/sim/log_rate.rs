@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
-use russet::base::log::Level;
-use russet::base::time::MonoTime;
+use russet_core::base::log::Level;
+use russet_core::base::time::MonoTime;
 use russet_core::internal::{CallSite, LogLimiter};
 
 const WINDOW_US: u64 = 10_000_000;

@@ -51,8 +51,8 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use russet::base::slot::Slot;
-use russet::cluster::node::NodeFlags;
+use russet_core::base::slot::Slot;
+use russet_protocols::cluster::node::NodeFlags;
 
 use world::{PORT, World};
 
@@ -343,7 +343,7 @@ const FAULTS: [Fault; 8] =
 
 fn put_in(world: &mut World, fault: Fault, victim: usize) {
     let others = (0..world.nodes()).filter(|&other| other != victim);
-    russet::base::log::notice(&format!("The test puts in: {fault:?} of node {victim}"));
+    russet_core::base::log::notice(&format!("The test puts in: {fault:?} of node {victim}"));
     match fault {
         Fault::Failover => {
             if let Some(client) = world.connect(victim) {

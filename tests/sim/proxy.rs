@@ -1,7 +1,7 @@
 //! The proxy port through failovers and migrations. `sync::episodes` checks it under random faults.
 
-use russet::base::account::Account;
-use russet::base::slot::Slot;
+use russet_core::base::account::Account;
+use russet_core::base::slot::Slot;
 
 use crate::world::{PORT, PROXY_PORT, World};
 use crate::{CONFIG, ask, is_whole, make_cluster, request};
@@ -134,12 +134,12 @@ fn replies_behind_a_slow_shard_are_bounded_working_memory() {
     world.pause(0, 1000);
     assert_eq!(call(world, client, &format!("GET b{}", "; GET c".repeat(200))), "");
     let during = world.memory_usage(5).unwrap();
-    assert!((1 << 20..4 << 20).contains(&during.of(Account::Proxy)), "{during:?}");
+    assert!((1 << 20..4 << 20).contains(&during.bytes_of(Account::Proxy)), "{during:?}");
     assert!(during.data <= before.data + 16 * 1024, "{before:?} {during:?}");
     assert_eq!(read(world, client, 3000).matches('x').count(), 200);
     world.leave(client);
     world.run_for(61_000);
-    assert_eq!(world.memory_usage(5).unwrap().of(Account::Proxy), 0);
+    assert_eq!(world.memory_usage(5).unwrap().bytes_of(Account::Proxy), 0);
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_dead_shard_costs_a_pipeline_one_timeout_and_delays_no_other_shard() {
         assert_eq!(read(world, client, 1300).matches("CLUSTERDOWN").count(), 201);
         world.run_for(3000);
     }
-    let sha = russet::base::sha::sha1_hex(b"return");
+    let sha = russet_core::base::sha::sha1_hex(b"return");
     assert_eq!(
         call(world, other, "SCRIPT LOAD return; SELECT 1; SCRIPT LOAD return; CACHE.PURGE x"),
         format!("{sha} +OK {sha} :0")
@@ -425,7 +425,7 @@ fn unexpectedly_long_replies_are_read_again_unless_a_write_follows() {
         call(world, client, "SETRANGE c 499999 x; GET b");
         world.pause(0, 400);
         assert_eq!(call(world, client, &format!("GET b; {}{last}", "GET c; ".repeat(28))), "");
-        let bytes = world.memory_usage(5).unwrap().of(Account::Proxy);
+        let bytes = world.memory_usage(5).unwrap().bytes_of(Account::Proxy);
         assert!(held.contains(&bytes), "{bytes}");
         assert_eq!(read(world, client, 2000).matches('x').count(), 28);
     }

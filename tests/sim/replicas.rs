@@ -6,11 +6,11 @@ mod spill;
 
 use std::path::Path;
 
-use russet::base::disk::Disk;
-use russet::config::file::Role;
-use russet::server::ShutdownRequest;
-use russet::service::replication::replica;
-use russet::service::shutdown;
+use russet_core::base::disk::Disk;
+use russet_core::config::file::Role;
+use russet_server::server::ShutdownRequest;
+use russet_server::service::replication::replica;
+use russet_server::service::shutdown;
 
 use crate::world::World;
 use crate::{ask, exchange, run_closely_until, stop_amid_full_sync};

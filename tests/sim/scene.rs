@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use russet::base::disk::read_all;
+use russet_core::base::disk::read_all;
 
 use crate::episodes::{Files, Setup, is_in_sync, is_master};
 use crate::history::History;

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use russet::base::disk::MemoryDisk;
-use russet::base::slot::Slot;
-use russet::config::file::Role;
-use russet::keyspace::indexes::Origin;
+use russet_core::base::disk::MemoryDisk;
+use russet_core::base::slot::Slot;
+use russet_core::config::file::Role;
+use russet_data::keyspace::indexes::Origin;
 
 use crate::world::{PORT, World};
 use crate::{CONFIG, ask, describe, each_of_seeds, exchange, is_whole, make_cluster, request, write};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use russet::config::file::Role;
+use russet_core::config::file::Role;
 
 use crate::world::{PORT, World};
 use crate::{Fault, ask, environment, put_in};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use russet::server::slot_migration::MoveState;
+use russet_server::server::slot_migration::MoveState;
 
 use super::world::World;
 use super::{

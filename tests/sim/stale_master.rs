@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::{Disk, read_all};
-use russet::config::file::Role;
+use russet_core::base::disk::{Disk, read_all};
+use russet_core::config::file::Role;
 
 use crate::sentinels::settled_master;
 use crate::world::{PORT, World};

@@ -17,18 +17,18 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::sync::atomic::Ordering;
 
-use russet::base::disk::{self, MemoryDisk};
-use russet::base::link::{LinkEnd, LinkId};
-use russet::base::rng::Rng;
-use russet::base::time::{MonoTime, Now};
-use russet::cluster::Cluster;
-use russet::config::file::{self, ConfigFiles, Role, Sources};
-use russet::dispatch::backpressure;
-use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
-use russet::replication::sync_replication;
-use russet::server::{Action, ClientFlags, ClientId};
-use russet::service::replication::{ReplicationContext, in_sync, master};
-use russet::storage::alloc;
+use russet_core::base::disk::{self, MemoryDisk};
+use russet_core::base::link::{LinkEnd, LinkId};
+use russet_core::base::rng::Rng;
+use russet_core::base::time::{MonoTime, Now};
+use russet_core::config::file::{self, ConfigFiles, Role, Sources};
+use russet_core::storage::alloc;
+use russet_node::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
+use russet_protocols::cluster::Cluster;
+use russet_protocols::replication::sync_replication;
+use russet_server::dispatch::backpressure;
+use russet_server::server::{Action, ClientFlags, ClientId};
+use russet_server::service::replication::{ReplicationContext, in_sync, master};
 
 use crate::file_faults::{FileFaults, State};
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
@@ -144,7 +144,7 @@ fn listen_to_logs() {
         let is_shown = crate::environment::flag("RUSSET_SIM_LOG");
         let sink = move |level, text: &str| {
             let (node, us) = SPEAKER.get();
-            if level >= russet::base::log::Level::Notice {
+            if level >= russet_core::base::log::Level::Notice {
                 uncounted(|| crate::log_rate::record(node, us, text));
             }
             if is_shown {
@@ -159,7 +159,7 @@ fn listen_to_logs() {
                 uncounted(|| SAID.with_borrow_mut(|said| said.push(text.to_owned())));
             }
         };
-        russet::base::log::set_sink(Box::new(sink));
+        russet_core::base::log::set_sink(Box::new(sink));
         russet_core::internal::set_log_filter(|site, level, text| {
             let (node, us) = SPEAKER.get();
             uncounted(|| crate::log_rate::admit(node, us, site, level, text))
@@ -260,7 +260,7 @@ impl World {
     /// Rewrites the configuration file that a node reads at its next start.
     pub fn edit_config(&self, index: usize, edit: impl FnOnce(&str) -> String) {
         let disk = &self.machines[index].disk;
-        let text = russet::base::disk::read_all(disk, Path::new(FILE)).expect("a configuration file");
+        let text = russet_core::base::disk::read_all(disk, Path::new(FILE)).expect("a configuration file");
         disk.put(Path::new(FILE), edit(&String::from_utf8_lossy(&text)).as_bytes());
     }
 
@@ -339,7 +339,7 @@ impl World {
     }
 
     /// The data and the accounts of a running node.
-    pub fn memory_usage(&mut self, index: usize) -> Option<russet::server::memory::Usage> {
+    pub fn memory_usage(&mut self, index: usize) -> Option<russet_server::server::memory::Usage> {
         self.counted_for(index, |node| node.server.memory_usage())
     }
 
@@ -808,7 +808,7 @@ impl World {
         let done = node.server.keyspace.garbage.counter();
         node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
         let persistence = &node.server.persistence;
-        let is_always = node.server.config.appendfsync == russet::config::AppendFsync::Always;
+        let is_always = node.server.config.appendfsync == russet_core::config::AppendFsync::Always;
         let works = persistence.running.is_some()
             || persistence.loading.is_some()
             || node.server.sharing.is_some()

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use russet::base::job::Job;
+use russet_core::base::job::Job;
 
 pub trait Interceptor {
     /// Called before each file operation. After an error, the operation is not executed.

@@ -8,14 +8,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use russet::base::disk::{self, Disk, MemoryDisk};
-use russet::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
-use russet::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
-use russet::base::time::{MonoTime, Now};
-use russet::config::{Config, Directive, Origin};
-use russet::node::Node;
-use russet::server::Identity;
+use russet_core::base::disk::{self, Disk, MemoryDisk};
+use russet_core::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
+use russet_core::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
+use russet_core::base::time::{MonoTime, Now};
+use russet_core::config::{Config, Directive, Origin};
+use russet_node::node::Node;
 use russet_server::prelude::*;
+use russet_server::server::Identity;
 
 #[path = "file_trace.rs"]
 #[allow(dead_code)] // Only the simulator reads the trace.
@@ -77,7 +77,7 @@ impl Host for TestHost {
         disk::read_all(&self.disk, path)
     }
 
-    fn replace_file(&mut self, path: &Path, content: &[u8], _: russet::base::host::Readers) -> io::Result<()> {
+    fn replace_file(&mut self, path: &Path, content: &[u8], _: russet_core::base::host::Readers) -> io::Result<()> {
         file_trace::record("replace", (path, content));
         interceptor::admit("replace", path)?;
         uncounted::uncounted(|| self.disk.put(path, content));
@@ -98,7 +98,7 @@ impl Host for TestHost {
     }
 
     fn anonymous_memory(&mut self) -> usize {
-        self.resident_overhead.get().map_or(0, |overhead| russet::storage::alloc::used_memory() + overhead)
+        self.resident_overhead.get().map_or(0, |overhead| russet_core::storage::alloc::used_memory() + overhead)
     }
 
     fn allocator_slack(&mut self) -> Slack {
@@ -213,7 +213,7 @@ pub fn new_at(disk: MemoryDisk, lines: &[(&str, &str)], seed: u64, mono_us: u64)
 /// As `new_at`, with a configuration that was read already.
 pub fn of_config(disk: MemoryDisk, config: Config, seed: u64, mono_us: u64) -> (Node, TestHost) {
     // Jobs run on the test's thread. Their memory must not count for the nodes of other tests.
-    russet::storage::alloc::count_from(russet::storage::alloc::counted());
+    russet_core::storage::alloc::count_from(russet_core::storage::alloc::counted());
     let host = TestHost { disk, ..TestHost::default() };
     *host.clock_us.borrow_mut() = mono_us;
     let identity = Identity { run_id: format!("{seed:040x}"), started: MonoTime(mono_us), ..Identity::default() };

@@ -4,8 +4,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use russet::base::disk::{Disk, DiskFile, FileLock, MemoryDisk, Unlinked};
-use russet::storage::alloc;
+use russet_core::base::disk::{Disk, DiskFile, FileLock, MemoryDisk, Unlinked};
+use russet_core::storage::alloc;
 
 use super::{file_trace, interceptor};
 

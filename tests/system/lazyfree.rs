@@ -5,8 +5,8 @@ use std::process::Command;
 use std::sync::atomic::AtomicU64;
 use std::thread;
 
-use russet::keyspace::lazyfree::Waste;
-use russet::storage::alloc;
+use russet_core::storage::alloc;
+use russet_data::keyspace::lazyfree::Waste;
 
 use crate::environment;
 

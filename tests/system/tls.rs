@@ -24,9 +24,9 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, Support
 
 use crate::server::Server;
 use crate::{environment, server};
-use russet::cluster::wire::HEADER_BYTES;
-use russet::config::{Config, Text};
-use russet::reactor::{TlsSettings, TlsStream};
+use russet_core::config::{Config, Text};
+use russet_protocols::cluster::wire::HEADER_BYTES;
+use russet_reactor::reactor::{TlsSettings, TlsStream};
 
 use crate::wait::wait_until;
 

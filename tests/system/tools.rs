@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use crate::client::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
-use russet::base::crc::crc64;
+use russet_core::base::crc::crc64;
 
 use crate::wait::wait_until;
 

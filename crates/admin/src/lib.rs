@@ -4,7 +4,7 @@
 //! Nothing here is on the path of a client's request, so the quick start does not optimize this crate. It binds no
 //! sockets and does not parse the command line. `russet-reactor` and the `russet` program call it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod admin;

@@ -3,7 +3,7 @@
 //! Nothing here is on the path of a client's request, so the quick start does not optimize this crate. The root crate
 //! calls it with the commit that was built, so a new commit does not recompile it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod cli;

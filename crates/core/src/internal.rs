@@ -14,7 +14,6 @@ pub use crate::config::prefixes::{PREFIX_BYTES_MAX, PREFIXES_MAX, split_prefixes
 pub use crate::config::protected_mode::disable_protected_mode_by_default;
 pub use crate::config::rewrite_plan::{Changes as ConfigChanges, RewritePlan, SentinelSettings};
 pub use crate::config::source_lines::{LineSource, SourceLine, config_of, read_source_lines, readers_of_config};
-pub use crate::config::table::Settings;
 use crate::config::{file, rewrite};
 pub use crate::resp::output::spill::{
     FatalSize, SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_output, spilled_bytes,

@@ -4,7 +4,7 @@
 //! It has no keyspace, clients or commands, and performs no I/O. Every other crate calls it. Linking it makes jemalloc
 //! the global allocator.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
@@ -12,7 +12,6 @@ pub mod base;
 pub mod config;
 pub mod internal;
 pub mod prelude;
-pub mod released;
 pub mod resp;
 pub mod spec;
 pub mod storage;

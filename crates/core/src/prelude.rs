@@ -86,14 +86,14 @@ workspace_methods! {
     }
     LedgerMethods for Ledger {
         fn bytes_of(self: &Self, account: Account) -> usize;
-        fn charge_to(self: &Self, account: Account, bytes: usize) -> Charge;
+        fn charge(self: &Self, account: Account, bytes: usize) -> Charge;
     }
     ListRefMethods for ListRef<'_> {
         fn visit_from(self: Self, index: usize, order: Order, visit: impl FnMut(Entry<'_>) -> ControlFlow<()>);
     }
     ModuleTypeMethods for ModuleType {
-        fn by_rdb_id(rdb_id: u64) -> Option<(Type, ModuleType)>;
-        fn for_type(type_: Type) -> Option<ModuleType>;
+        fn find(rdb_id: u64) -> Option<(Type, ModuleType)>;
+        fn of(type_: Type) -> Option<ModuleType>;
     }
     MoverMethods for Mover {
         fn end_pass(self: &mut Self) -> PassGain;
@@ -110,7 +110,7 @@ workspace_methods! {
         fn muted() -> Output;
     }
     OwnedEntryMethods for OwnedEntry {
-        fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
+        fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry;
     }
     PathMethods for Path {
         fn create_parents(self: &mut Self, root: Option<JsonValue<'_>>, value: &mut Document) -> Result<bool, JsonError>;
@@ -144,7 +144,7 @@ workspace_methods! {
         fn set_expire(self: &mut Self, hash: u64, key: &[u8], expire: Option<i64>) -> Option<Option<i64>>;
         fn take_expired(self: &mut Self, now: i64, limit: usize, visit: impl FnMut(EntryRef<'_>));
         fn place_at(self: &Self, fraction: u64) -> u64;
-        fn insert_new<'a>(
+        fn insert<'a>(
             self: &'a mut Self, hash: u64, key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32
         ) -> EntryMut<'a>;
     }

@@ -4,14 +4,13 @@
 //! It has no clients or commands, and does not decide when to save. `russet-server`, the command handlers in
 //! `russet-node` and the offline file tools call it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod internal;
 pub mod keyspace;
 pub mod persistence;
 pub mod prelude;
-pub mod released;
 
 use russet_core::{base, config, resp, storage, types};
 use russet_search::search;

@@ -56,7 +56,7 @@ russet_core::workspace_methods! {
         fn with_process_limit(self: Self, bytes: usize) -> Self;
     }
     BuildingMethods for Building<'_> {
-        fn start<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
+        fn new<'l>(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l>;
     }
     ClaimsMethods for Claims {
         fn claim_for_writer(self: &mut Self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String>;
@@ -69,7 +69,7 @@ russet_core::workspace_methods! {
         ) -> Result<bool, E>;
     }
     DbMethods for Db<'_> {
-        fn add_key<'a>(
+        fn add<'a>(
             self: &'a mut Self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>
         ) -> EntryMut<'a>;
         fn decode_cursor(self: &mut Self, cursor: u64) -> Option<u64>;
@@ -83,7 +83,7 @@ russet_core::workspace_methods! {
         fn expire_due_members(self: &mut Self, key: &[u8]);
         fn prefetch_elements(self: &Self, key: &[u8], arguments: &[&[u8]], step: usize);
         fn prefetch_keys(self: &Self, arguments: &[&[u8]], step: usize);
-        fn set_key(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
+        fn set_value(self: &mut Self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl);
     }
     KeyspaceMethods for Keyspace {
         fn active_expire_step(self: &mut Self, limit: usize) -> (usize, bool);
@@ -103,7 +103,7 @@ russet_core::workspace_methods! {
         fn take_expired_members(self: &mut Self) -> Vec<bool>;
         fn take_slot_pieces(self: &mut Self) -> Vec<SnapshotPiece>;
         fn delete_slot(self: &mut Self, slot: Slot, propagate: impl FnMut(DbIndex, &[u8]));
-        fn evict_key(self: &mut Self, policy: EvictionPolicy) -> bool;
+        fn evict_one(self: &mut Self, policy: EvictionPolicy) -> bool;
         fn is_searching_for_victim(self: &Self) -> bool;
         fn expired_share(self: &Self) -> f64;
         fn spare_last_writes(self: &mut Self);
@@ -120,7 +120,7 @@ russet_core::workspace_methods! {
         fn with_workers(self: Self, workers: Option<Workers>, ledger: &Ledger) -> Self;
     }
     RetentionMethods for Retention {
-        fn retain_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
+        fn keep_string(self: &mut Self, string: Shared<Vec<u8>>, account: Account);
     }
     RunFilesMethods for RunFiles {
         fn mark_stopping(self: &Self, disk: &dyn Disk) -> std::io::Result<()>;

@@ -2,12 +2,11 @@
 //!
 //! It executes no commands: a script's call is passed to the caller. `russet-server` and `russet-node` call it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
 pub mod internal;
-pub mod released;
 pub mod scripting;
 
 use russet_core::{base, resp, storage};

@@ -4,5 +4,5 @@
 //! Cargo runs a build script again for each set of profile settings. In a crate of their own, the libraries are
 //! compiled once for the tests and the quick start.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]

@@ -3,13 +3,12 @@
 //! It has no sockets, files, threads or clocks; a `Host` provides them. `russet-reactor` drives a node in production,
 //! and the integration tests drive it directly, so this crate has no unit tests.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod commands;
 pub mod internal;
 pub mod node;
-mod released;
 
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};

@@ -3,7 +3,7 @@
 //! They open no sockets, read no clocks and do not access the keyspace. `russet-server` and `russet-node` pass them
 //! bytes and times and apply their outputs; the simulator runs them on a virtual network.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod cluster;

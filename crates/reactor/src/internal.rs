@@ -3,5 +3,4 @@
 pub use crate::reactor::cgroup::{free_memory_bytes, is_memory_backed};
 pub use crate::reactor::config_sources::is_dir_entered;
 pub use crate::reactor::crypto::digest;
-pub use crate::reactor::templates::enable_template_freeing;
 pub use crate::reactor::tls::is_legacy_node_certificate;

@@ -3,7 +3,7 @@
 //! It implements no commands or replication protocols, and does not parse the command line. The `russet` program calls
 //! it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 

@@ -3,7 +3,7 @@
 //! It does not read the keyspace, schedule work or contact other shards. `russet-data` keeps the indexes up to date;
 //! `russet-server` and `russet-node` run the queries.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod internal;

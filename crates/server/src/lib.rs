@@ -4,7 +4,7 @@
 //! It contains no command handlers, which it receives as a table, and performs no I/O. `russet-node` and
 //! `russet-reactor` call it.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 pub mod acl;
@@ -12,7 +12,6 @@ pub mod dispatch;
 pub mod internal;
 pub mod prelude;
 pub mod pubsub;
-pub mod released;
 pub mod server;
 pub mod service;
 pub mod time_share;

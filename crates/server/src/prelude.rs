@@ -3,7 +3,6 @@
 pub use russet_data::prelude::*;
 pub use russet_protocols::prelude::*;
 
-use russet_core::internal::Settings;
 use russet_protocols::internal::Feature;
 
 use crate::acl::{Acl, NewChannels, User};
@@ -49,7 +48,6 @@ russet_core::workspace_methods! {
     DataContextMethods for DataContext<'_> {
         fn check_replicas(self: &Self, feature: Feature, subject: &str) -> Result<(), CommandError>;
         fn has_replica_without(self: &Self, feature: Feature) -> bool;
-        fn settings(self: &Self) -> &Settings;
     }
     MemoryMethods for Memory {
         fn allow_spill(self: &Self, out: &mut Output);
@@ -67,7 +65,6 @@ russet_core::workspace_methods! {
         fn note_used_memory(self: &mut Self, used: usize);
         fn ext(self: &Self) -> &ServerExt;
         fn ext_mut(self: &mut Self) -> &mut ServerExt;
-        fn settings(self: &Self) -> &Settings;
     }
     UserMethods for User {
         fn role_names(self: &Self) -> Vec<&[u8]>;

@@ -4,7 +4,7 @@
 //! It has no keyspace, replies or I/O, and depends on no other crate of Russet, so it compiles beside the C libraries.
 //! `russet-core` makes a `Series` a value type, `russet-data` keeps the `LabelIndex`, and the commands call the rest.
 //!
-//! This crate is internal to Russet. The library, and its compatibility promise, are the paths under `russet::`.
+//! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
 mod aggregator;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use russet::base::rng::Rng;
+use russet_core::base::rng::Rng;
 
 use super::commands::Compare::Shape;
 use super::commands::{Generator, Line};

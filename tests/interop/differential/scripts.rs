@@ -1,8 +1,8 @@
 //! Runs the same random scripts and functions on Russet and a reference server. Replies must agree in both protocols.
 //! `RUSSET_DIFF_SCRIPTS` chooses how many.
 
-use russet::base::rng::Rng;
-use russet::scripting::Sha;
+use russet_core::base::rng::Rng;
+use russet_lua::scripting::Sha;
 
 use super::commands::{Compare, Generator};
 use super::is_same;

@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use russet::base::disk::MemoryDisk;
+use russet_core::base::disk::MemoryDisk;
 
 use crate::runner::{TestNode, check, check3, encode, run};
 
@@ -501,7 +501,7 @@ fn users_are_kept_in_a_file() {
          > ACL SAVE
          OK",
     );
-    let saved = russet::base::disk::read_all(&disk, Path::new("/data/users.acl")).expect("the file");
+    let saved = russet_core::base::disk::read_all(&disk, Path::new("/data/users.acl")).expect("the file");
     let saved = String::from_utf8(saved).expect("text");
     assert!(saved.starts_with("user b off sanitize-payload ~x resetchannels -@all +get\nuser default on "), "{saved}");
     disk.put(Path::new("/data/users.acl"), b"user a on +nosuch\nuser a on\nbad\nuser c (+get\nuser d what\n");

@@ -1,10 +1,10 @@
 use std::path::Path;
 
-use russet::base::disk::MemoryDisk;
-use russet::base::link::{LinkEnd, LinkId, LinkOwner};
-use russet::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
-use russet::node::LinkAddresses;
-use russet::server::Action;
+use russet_core::base::disk::MemoryDisk;
+use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
+use russet_node::node::LinkAddresses;
+use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
+use russet_server::server::Action;
 
 use crate::runner::{TestNode, check, check_with, run};
 
@@ -838,7 +838,7 @@ fn writes_to_the_scanned_slot_do_not_stall_its_export() {
     node.send("writer", writes.as_bytes());
     let number = *node.node.server.slot_moves.exports.keys().next().expect("an export");
     for _ in 0..1000 {
-        russet::service::slot_migration::export::link_sent(&mut node.node.server, number, usize::MAX);
+        russet_server::service::slot_migration::export::link_sent(&mut node.node.server, number, usize::MAX);
         node.turn();
     }
     assert_eq!(node.node.server.slot_moves.exports[&number].waiting_bytes(), 0);
@@ -1190,7 +1190,7 @@ fn a_connection_of_another_node_moves_slots_and_does_nothing_else() {
 
 #[test]
 fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
-    let trimmed = russet::base::slot::Slot::of_key(b"b");
+    let trimmed = russet_core::base::slot::Slot::of_key(b"b");
     for command in ["CLUSTER ADDSLOTS %", "CLUSTER ADDSLOTSRANGE % %", "CLUSTER SETSLOT % STABLE"] {
         let mut node = TestNode::new(CLUSTER);
         node.advance_ms(2500);
@@ -1209,7 +1209,7 @@ fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
 fn trimming_member() -> TestNode {
     let mut node = member("master - 0 0 1 connected 0-99", "master - 0 0 2 connected 100-16383");
     for (tag, count) in [("b", 5000), ("a", 1)] {
-        let slot = russet::base::slot::Slot::of_key(tag.as_bytes());
+        let slot = russet_core::base::slot::Slot::of_key(tag.as_bytes());
         node.ask(&format!("CLUSTER SETSLOT {slot} IMPORTING {B}"));
         for key in 0..count {
             node.ask("ASKING");

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use russet::base::disk::read_all;
-use russet::base::job::Wait;
+use russet_core::base::disk::read_all;
+use russet_core::base::job::Wait;
 
 use crate::runner::{TestNode, check, encode, run};
 
@@ -37,7 +37,7 @@ fn save_writes_a_file_that_ends_in_its_checksum() {
     assert!(file.windows(keys.len()).any(|part| part == keys), "{}", file.escape_ascii());
     let (content, checksum) = file.split_at(file.len() - 8);
     assert!(content.ends_with(b"\x00\x01c\x01d\xff"));
-    assert_eq!(russet::base::crc::crc64(0, content).to_le_bytes(), checksum);
+    assert_eq!(russet_core::base::crc::crc64(0, content).to_le_bytes(), checksum);
     assert_eq!(node.host.disk.clone().names(), ["dump.rdb"]);
 }
 

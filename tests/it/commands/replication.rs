@@ -489,7 +489,7 @@ fn a_replica_over_both_the_output_limit_and_the_spill_limit_is_counted_once() {
     for _ in 0..300 {
         node.node.server.replication.log.append(&chunk);
     }
-    russet::service::replication::master::cron(&mut node.node.server);
+    russet_server::service::replication::master::cron(&mut node.node.server);
     assert_eq!(node.node.server.stats.client_output_buffer_limit_disconnections, 1);
 }
 

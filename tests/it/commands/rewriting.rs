@@ -1,6 +1,6 @@
 //! What is repeated in the append-only file and on replicas in place of commands on collections.
 
-use russet::base::disk::MemoryDisk;
+use russet_core::base::disk::MemoryDisk;
 
 use crate::runner::TestNode;
 

@@ -88,7 +88,8 @@ fn masters_are_added_changed_and_removed() {
          > SENTINEL SET nosuch quorum 1
          (error) ERR No such master with that name",
     );
-    let file = || String::from_utf8(russet::base::disk::read_all(&node.host.disk, Path::new(FILE)).expect("a file"));
+    let file =
+        || String::from_utf8(russet_core::base::disk::read_all(&node.host.disk, Path::new(FILE)).expect("a file"));
     let text = file().expect("text");
     for line in ["port 6379", "sentinel monitor other 127.0.0.1 7000 3", "sentinel down-after-milliseconds other 500"] {
         assert!(text.lines().any(|known| known == line), "{line} is missing:\n{text}");
@@ -155,7 +156,7 @@ fn global_sentinel_settings_are_read_and_set() {
          > SENTINEL FLUSHCONFIG
          OK",
     );
-    let text = String::from_utf8(russet::base::disk::read_all(&node.host.disk, Path::new(FILE)).expect("a file"));
+    let text = String::from_utf8(russet_core::base::disk::read_all(&node.host.disk, Path::new(FILE)).expect("a file"));
     let text = text.expect("text");
     for line in
         ["sentinel announce-port 7", "sentinel monitor named localhost 7000 1", "user bob on", "loglevel verbose"]

@@ -256,7 +256,7 @@ fn the_command_log_sums_the_sizes_of_all_arguments() {
 #[test]
 fn durations_below_the_threshold_are_not_latency_events() {
     let mut node = TestNode::new(&[("latency-monitor-threshold", "1")]);
-    node.node.server.config.enable_debug_command = russet::config::ProtectedFrom::Yes;
+    node.node.server.config.enable_debug_command = russet_core::config::ProtectedFrom::Yes;
     run(
         &mut node,
         "> DEBUG SLEEP 0.0009
@@ -273,7 +273,7 @@ fn durations_below_the_threshold_are_not_latency_events() {
 #[test]
 fn latency_events_are_kept() {
     let mut node = TestNode::new(&[("latency-monitor-threshold", "100")]);
-    node.node.server.config.enable_debug_command = russet::config::ProtectedFrom::Yes;
+    node.node.server.config.enable_debug_command = russet_core::config::ProtectedFrom::Yes;
     run(
         &mut node,
         "> LATENCY LATEST
@@ -407,7 +407,7 @@ fn monitors_see_unix_sockets_by_their_path() {
     let mut node = TestNode::new(&[]);
     let index = node.client("u");
     let client = node.node.server.clients.at(index).expect("a client");
-    client.flags = client.flags.or(russet::server::ClientFlags::UNIX_SOCKET);
+    client.flags = client.flags.or(russet_server::server::ClientFlags::UNIX_SOCKET);
     client.addr = "/run/russet.sock:0".to_owned();
     run(
         &mut node,

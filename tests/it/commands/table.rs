@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use russet::commands::{FAMILIES, sentinel};
-use russet::server::{CommandTable, Handler, permission};
-use russet::spec::{ArgKind, Argument, Arity, Begin, CommandInfo, Find, Group, KeySpec};
+use russet_core::spec::{ArgKind, Argument, Arity, Begin, CommandInfo, Find, Group, KeySpec};
+use russet_node::commands::{FAMILIES, sentinel};
+use russet_server::server::{CommandTable, Handler, permission};
 
 fn all() -> Vec<(String, &'static CommandInfo, bool)> {
     let of_sentinels = sentinel::COMMANDS.iter().filter(|command| command.info.name == "sentinel");

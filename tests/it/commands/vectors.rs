@@ -1,4 +1,4 @@
-use russet::base::rng::Rng;
+use russet_core::base::rng::Rng;
 
 use crate::runner::{TestNode, check, check_with, check3, encode};
 
@@ -437,7 +437,7 @@ fn call(node: &mut TestNode, words: &[&[u8]]) -> String {
 #[test]
 fn a_projection_whose_matrix_the_process_could_not_load_is_refused() {
     let mut node = TestNode::new(&[("process-memory-limit", "64mb")]);
-    russet::storage::alloc::count_from(0);
+    russet_core::storage::alloc::count_from(0);
     let vector = 1f32.to_le_bytes().repeat(4096);
     let reply = call(&mut node, &[b"VADD", b"v", b"REDUCE", b"4096", b"FP32", &vector, b"e"]);
     assert!(reply.starts_with("(error) OOM"), "{reply}");

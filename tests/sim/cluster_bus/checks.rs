@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use russet::base::slot::Slot;
-use russet::cluster::Cluster;
-use russet::cluster::node::NodeId;
-use russet::cluster::slots::SlotSet;
-use russet::cluster::wire::{Body, Packet};
+use russet_core::base::slot::Slot;
+use russet_protocols::cluster::Cluster;
+use russet_protocols::cluster::node::NodeId;
+use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::wire::{Body, Packet};
 
 use super::network::Place;
 

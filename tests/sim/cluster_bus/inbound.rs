@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet::base::link::LinkEnd;
-use russet::base::slot::Slot;
-use russet::base::time::{MonoTime, Now};
-use russet::cluster::wire::{Body, Kind, Packet, Status};
-use russet::cluster::{Cluster, Output, Settings};
-use russet::config::Config;
+use russet_core::base::link::LinkEnd;
+use russet_core::base::slot::Slot;
+use russet_core::base::time::{MonoTime, Now};
+use russet_core::config::Config;
+use russet_protocols::cluster::wire::{Body, Kind, Packet, Status};
+use russet_protocols::cluster::{Cluster, Output, Settings};
 
 const IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet::base::slot::Slot;
-use russet::cluster::Settings;
+use russet_core::base::slot::Slot;
+use russet_protocols::cluster::Settings;
 
 use super::network::{Network, ip_of};
 

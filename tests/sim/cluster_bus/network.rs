@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet::base::link::{LinkEnd, LinkId};
-use russet::base::rng::Rng;
-use russet::base::slot::Slot;
-use russet::base::time::{MonoTime, Now};
-use russet::cluster::{Cluster, Event, LocalState, Output, Settings};
-use russet::config::Config;
+use russet_core::base::link::{LinkEnd, LinkId};
+use russet_core::base::rng::Rng;
+use russet_core::base::slot::Slot;
+use russet_core::base::time::{MonoTime, Now};
+use russet_core::config::Config;
+use russet_protocols::cluster::{Cluster, Event, LocalState, Output, Settings};
 
 use super::checks::Checks;
 
@@ -338,7 +338,7 @@ impl Network {
         let now = self.clock();
         if self.is_logging {
             let us = self.now.0;
-            russet::base::log::set_sink(Box::new(move |_, text| eprintln!("{us} node {place}: {text}")));
+            russet_core::base::log::set_sink(Box::new(move |_, text| eprintln!("{us} node {place}: {text}")));
         }
         let local = self.local_state(place);
         let is_in_sync = |other: Place| self.machines[other].master == Some(place) && self.machines[other].is_link_up;

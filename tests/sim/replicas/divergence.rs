@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::config::file::Role;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::config::file::Role;
 
 use super::answers;
 use crate::world::World;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use russet::config::file::Role;
+use russet_core::config::file::Role;
 
 use crate::episodes::is_in_sync;
 use crate::history::History;
@@ -123,7 +123,7 @@ impl Deployment {
     /// Heals the network, starts the nodes that are down, and checks that the deployment recovers without an operator.
     /// Returns the time from which it was in sync.
     pub fn recover(&mut self) -> Result<u64, String> {
-        russet::base::log::notice("The test removes the fault");
+        russet_core::base::log::notice("The test removes the fault");
         self.world.heal();
         self.start_stopped_nodes();
         // Delayed messages arrive now, and may still cause a failover.

@@ -3,10 +3,10 @@
 
 use std::fmt;
 
-use russet::base::disk::MemoryDisk;
-use russet::base::slot::Slot;
-use russet::cluster::node::{MYSELF, Node};
-use russet::config::file::Role;
+use russet_core::base::disk::MemoryDisk;
+use russet_core::base::slot::Slot;
+use russet_core::config::file::Role;
+use russet_protocols::cluster::node::{MYSELF, Node};
 
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, SYNCHRONOUS, TIMEOUT_MS, Topology};
 use super::{Case, Checked, run_cases};
@@ -376,7 +376,7 @@ impl VolumeCase {
     }
 
     fn restore(&self, world: &mut World, mut copies: Vec<(usize, MemoryDisk)>) {
-        russet::base::log::notice("The test restores the copies");
+        russet_core::base::log::notice("The test restores the copies");
         // The restore of a whole cluster discards the nodes that have joined since.
         let is_complete = self.restored.len() == 6;
         for node in (0..world.nodes()).filter(|node| is_complete || self.restored.contains(node)) {
@@ -424,7 +424,7 @@ impl Absence {
     /// The node must return as a replica, and the shard must stay in service.
     fn end(self, deployment: &mut Deployment) -> Result<(), String> {
         deployment.run(2000);
-        russet::base::log::notice("The test brings the absent node back");
+        russet_core::base::log::notice("The test brings the absent node back");
         match self.loss {
             Loss::Killed => deployment.world.start(self.node),
             Loss::Frozen => deployment.world.thaw(self.node),
@@ -517,7 +517,10 @@ fn check_later_operations(world: &mut World) -> Result<(), String> {
 fn add_replica(world: &mut World) -> Result<usize, String> {
     let master = master_of(world, 0)?;
     let disk = MemoryDisk::default();
-    disk.put(FILE.as_ref(), &russet::base::disk::read_all(&world.disk(0), FILE.as_ref()).expect("a configuration"));
+    disk.put(
+        FILE.as_ref(),
+        &russet_core::base::disk::read_all(&world.disk(0), FILE.as_ref()).expect("a configuration"),
+    );
     let node = world.add_machine(Role::Server, disk);
     expect_ok(world, node, &format!("CLUSTER MEET {} {PORT}", world.address(0)))?;
     wait(world, "the new node", |world| (0..=node).all(|other| known_nodes(world, other) == node + 1))?;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use russet::base::log;
+use russet_core::base::log;
 
 use super::deployment::{ALWAYS, Deployment, PARTIAL_COVERAGE, SYNCHRONOUS, TIMEOUT_MS, Topology};
 use super::{Case, Checked, run_cases};

@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
 
-use russet::base::log;
+use russet_core::base::log;
 
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, PARTIAL_COVERAGE, SYNCHRONOUS, Topology};
 use super::procedures::{EVERYSEC, Procedure};

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::Disk;
-use russet::base::slot::Slot;
+use russet_core::base::disk::Disk;
+use russet_core::base::slot::Slot;
 
 use super::Scene;
 use super::reshard::Reshard;
@@ -110,7 +110,7 @@ impl Episode {
 
     fn inject_at(&mut self, fault: Fault, node: usize, ms: u64) {
         if self.scene.world.node(node).is_some() && self.is_survivable(fault, node) {
-            russet::base::log::notice(&format!("The test injects {fault:?} at node {node} for {ms} ms"));
+            russet_core::base::log::notice(&format!("The test injects {fault:?} at node {node} for {ms} ms"));
             self.story.push((self.scene.world.now_us / 1000, fault, node, ms));
             self.inject(fault, node, ms * 1000);
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use russet::resp::client::Reply;
+use russet_core::resp::client::Reply;
 
 use crate::request;
 use crate::world::{PORT, PROXY_PORT, World};

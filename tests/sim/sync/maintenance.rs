@@ -4,8 +4,8 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use russet::base::disk::{Disk, MemoryDisk};
-use russet::config::file::Role;
+use russet_core::base::disk::{Disk, MemoryDisk};
+use russet_core::config::file::Role;
 
 use super::{Scene, sentinel_config, server_config};
 use crate::each_of_seeds;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk;
-use russet::base::slot::Slot;
+use russet_core::base::disk;
+use russet_core::base::slot::Slot;
 
 use super::Scene;
 use crate::each_of_seeds;

@@ -1,7 +1,7 @@
 //! A tool that migrates one list's slot key by key while other things happen. After an error it starts again with the current
 //! masters, as an operator would.
 
-use russet::base::slot::Slot;
+use russet_core::base::slot::Slot;
 
 use crate::request;
 use crate::world::{PORT, World};
@@ -85,7 +85,7 @@ impl Reshard {
             step => (last[step - 3], format!("CLUSTER SETSLOT {slot} NODE {target_id}")),
         };
         let connection = world.connect(*node)?;
-        russet::base::log::notice(&format!("The test sends {command} to node {node}"));
+        russet_core::base::log::notice(&format!("The test sends {command} to node {node}"));
         world.send(connection, &request(&command.split(' ').collect::<Vec<_>>()));
         (self.connection, self.due_us) = (Some(connection), world.now_us + TIMEOUT_US);
         Some(())

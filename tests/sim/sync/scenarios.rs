@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use russet::base::disk::{self, Disk};
+use russet_core::base::disk::{self, Disk};
 
 use super::Scene;
 use super::linearizability::Outcome;

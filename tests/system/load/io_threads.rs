@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use russet::base::rng::Rng;
+use russet_core::base::rng::Rng;
 
 use crate::info;
 use crate::server::Server;

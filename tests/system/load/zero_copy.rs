@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use russet::base::rng::Rng;
-use russet::storage::frozen::Pager;
+use russet_core::base::rng::Rng;
+use russet_core::storage::frozen::Pager;
 
 use super::io_threads::{ask, bulk, request, send, used_memory, with_each_count};
 use crate::server::Server;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 
-use russet::commands::{FAMILIES, sentinel};
-use russet::config::{Config, DIRECTIVES, Directive, Flags, Shape};
-use russet::server::CommandTable;
-use russet::spec::{ArgKind, Argument, CommandInfo, Group};
+use russet_core::config::{Config, DIRECTIVES, Directive, Flags, Shape};
+use russet_core::spec::{ArgKind, Argument, CommandInfo, Group};
+use russet_node::commands::{FAMILIES, sentinel};
+use russet_server::server::CommandTable;
 
 use super::{ROOT, RUSSET, info_fields};
 use crate::environment;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use russet::base::sha::sha1_hex;
+use russet_core::base::sha::sha1_hex;
 
 use super::{Site, totals};
 use crate::cluster_tool::harness::RUSSET;

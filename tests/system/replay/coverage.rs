@@ -31,7 +31,7 @@ fn scripts(cases: &[(u16, &str, &str)]) -> Site {
         let arguments = call.replace(' ', "','");
         lines += &format!("a/{db} EVAL return_redis.call('{arguments}') {keys}\n");
         lines += &format!("a/{db} FCALL unknown {keys}\nlua/{db} {call}\n");
-        lines += &format!("a/{db} EVALSHA {} {keys}\nlua/{db} {call}\n", russet::base::sha::sha1_hex(b"return"));
+        lines += &format!("a/{db} EVALSHA {} {keys}\nlua/{db} {call}\n", russet_core::base::sha::sha1_hex(b"return"));
     }
     Site::of(&format!("a SCRIPT LOAD return\n{lines}"))
 }

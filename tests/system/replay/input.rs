@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 
-use russet::base::sha::sha1_hex;
+use russet_core::base::sha::sha1_hex;
 use serde_json::json;
 
 use super::{Site, all_text, recording, totals};

@@ -18,7 +18,7 @@ use crate::environment;
 use crate::info;
 use crate::server::{Server, signal};
 use redis::Connection;
-use russet::base::rng::Rng;
+use russet_core::base::rng::Rng;
 
 use crate::wait::wait_until;
 

@@ -33,11 +33,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let (loaded, entered) = config_file::load_with_dirs(Some(&arguments.file), b"", role)?;
     let config = &loaded.config;
     let dir = Path::new(OsStr::from_bytes(&config.dir));
-    let audit_log = russet_core::internal::Settings::of(config).audit_log;
     let parent = |file| dir.join(Path::new(OsStr::from_bytes(file)).parent().unwrap_or(dir));
     let parents = [
         ("logfile", parent(&config.logfile)),
-        ("audit-log", parent(&audit_log)),
+        ("audit-log", parent(&config.audit_log)),
         ("unixsocket", parent(&config.unixsocket)),
     ];
     for (directive, dir) in entered.into_iter().map(|dir| ("dir", dir)).chain(parents) {

@@ -102,7 +102,7 @@ impl Account {
 
 impl Ledger {
     /// Charges `bytes` to an account.
-    pub(crate) fn charge_to(&self, account: Account, bytes: usize) -> Charge {
+    pub(crate) fn charge(&self, account: Account, bytes: usize) -> Charge {
         let charge = Charge { ledger: self.clone(), account, bytes: AtomicUsize::new(0) };
         charge.add(bytes);
         charge
@@ -110,7 +110,7 @@ impl Ledger {
 
     /// The sum of an account's charges.
     #[inline]
-    pub(crate) fn bytes_of(&self, account: Account) -> usize {
+    pub fn bytes_of(&self, account: Account) -> usize {
         self.0[account as usize].load(Relaxed)
     }
 }
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn an_account_is_the_sum_of_its_live_charges() {
         let ledger = Ledger::default();
-        let (mut first, second) = (ledger.charge_to(Account::Aof, 100), ledger.charge_to(Account::Aof, 20));
+        let (mut first, second) = (ledger.charge(Account::Aof, 100), ledger.charge(Account::Aof, 20));
         first.set(30);
         second.add(3);
         second.subtract(2);

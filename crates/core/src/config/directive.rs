@@ -154,20 +154,14 @@ impl Directive {
 }
 
 /// Declares the directive table, as sections of rows `"name" | "alias" => field: Type = default, FLAGS, shape;`. The
-/// shape may be omitted if the type's default shape applies. A final `=> function` post-processes the row. Rows in a
-/// section's `settings` block become fields of `Settings` instead of `Config`.
+/// shape may be omitted if the type's default shape applies.
 macro_rules! directives {
     ($(
         section $section:literal {
             $(
                 #[doc = $doc:literal]
-                $name:literal $(| $alias:literal)* => $field:ident: $type:ty = $default:expr, $flags:expr $(, $shape:expr)?
-                    $(=> $adapt:path)?;
+                $name:literal $(| $alias:literal)* => $field:ident: $type:ty = $default:expr, $flags:expr $(, $shape:expr)?;
             )*
-            $(settings {$(
-                #[doc = $x_doc:literal]
-                $x_name:literal => $x_field:ident: $x_type:ty = $x_default:expr, $x_flags:expr $(, $x_shape:expr)?;
-            )*})?
         }
     )*) => {
         /// The configuration of a server: one field for each directive, named after it with underscores.
@@ -187,40 +181,10 @@ macro_rules! directives {
             }
         }
 
-        /// The directives of the `settings` blocks, and the eviction policy. A server keeps them in `Server::settings`.
-        #[derive(Clone, Debug, PartialEq)]
-        pub struct Settings {
-            pub(super) maxmemory_policy: MaxmemoryPolicy,
-            $($($(
-                #[doc = $x_doc]
-                pub $x_field: $x_type,
-            )*)?)*
-        }
-
-        impl Default for Settings {
-            fn default() -> Settings {
-                Settings::of(&Config::default())
-            }
-        }
-
-        impl Settings {
-            /// Parses the settings of `config`. Call it only when the configuration changes.
-            pub fn of(config: &Config) -> Settings {
-                Settings {maxmemory_policy: released::maxmemory_policy(config), $($($(
-                    $x_field: released::load(
-                        config,
-                        $x_name,
-                        $x_default,
-                        &shape_or(<$x_type as Setting>::SHAPE, &[$($x_shape)?]),
-                    ),
-                )*)?)*}
-            }
-        }
-
         /// Every directive, section by section.
         pub static DIRECTIVES: &[Directive] = &[
             $($(
-                $($adapt)?(Directive {
+                Directive {
                     names: &[$name $(, $alias)*],
                     doc: $doc.trim_ascii_start(),
                     section: $section,
@@ -231,20 +195,8 @@ macro_rules! directives {
                     show: |config, shape| config.$field.show(shape),
                     lines: |config, default, shape| config.$field.lines(&default.$field, shape),
                     is_equal: |one, other| one.$field == other.$field,
-                }),
-            )* $($(
-                released::carried!(
-                    $x_name,
-                    $x_type,
-                    $x_default,
-                    names: &[$x_name],
-                    doc: $x_doc.trim_ascii_start(),
-                    section: $section,
-                    flags: $x_flags,
-                    shape: shape_or(<$x_type as Setting>::SHAPE, &[$($x_shape)?]),
-                    is_list: <$x_type as Setting>::IS_LIST,
-                ),
-            )*)?)*
+                },
+            )*)*
         ];
     };
 }

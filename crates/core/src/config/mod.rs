@@ -13,7 +13,6 @@ pub mod modules;
 mod overload;
 pub(crate) mod prefixes;
 pub(crate) mod protected_mode;
-pub(crate) mod released;
 mod repl_compression;
 pub mod rewrite;
 pub(crate) mod rewrite_plan;

@@ -1,5 +1,5 @@
-//! The table that declares every directive. A new row goes into the `settings` block of its section. It adds the
-//! field of `Settings`, the name in files, support in CONFIG GET, SET and REWRITE, and the entry in the sample files.
+//! The table that declares every directive. A new row adds the field of `Config`, the name in files, support in CONFIG
+//! GET, SET and REWRITE, and the entry in the sample files.
 //!
 //! Defaults are those of Redis 8. Directives of Valkey and of older servers are listed too, so that their files load. A
 //! directive that Russet never reads is `UNUSED`, and one that enables a feature that Russet lacks is `ABSENT`; a test
@@ -15,7 +15,6 @@ use super::directive::{Directive, Flags, directives, shape_or};
 use super::overload::{Subnets, UserLimits};
 use super::prefixes;
 use super::protected_mode;
-use super::released;
 use super::repl_compression::ReplCompression;
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
@@ -87,7 +86,7 @@ directives! {
         /// Replicate over multipath TCP.
         "repl-mptcp" => repl_mptcp: bool = false, IMMUTABLE.or(HIDDEN).or(ABSENT);
         /// Addresses for RDMA.
-        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT => released::as_carrier;
+        "rdma-bind" => rdma_bind: Addresses = Addresses::default(), ABSENT;
         /// Port for RDMA.
         "rdma-port" => rdma_port: u16 = 0, ABSENT, int(0, 65_535);
         /// Receive buffer of RDMA in bytes.
@@ -142,12 +141,10 @@ directives! {
         "tls-session-cache-size" => tls_session_cache_size: i32 = 20_480, MODIFIABLE, int(0, INT_MAX);
         /// Lifetime of a cached TLS session, in seconds.
         "tls-session-cache-timeout" => tls_session_cache_timeout: i32 = 300, MODIFIABLE, int(0, INT_MAX);
-        settings {
-            /// Groups for the key exchange, separated by colons (empty enables the defaults).
-            "tls-groups" => tls_groups: Text = Text::default(), MODIFIABLE;
-            /// Admit bus links whose certificate is of X.509 version 1 or has CA:TRUE.
-            "tls-cluster-allow-legacy-certs" => tls_cluster_allow_legacy_certs: bool = false, MODIFIABLE;
-        }
+        /// Groups for the key exchange, separated by colons (empty enables the defaults).
+        "tls-groups" => tls_groups: Text = Text::default(), MODIFIABLE;
+        /// Admit bus links whose certificate is of X.509 version 1 or has CA:TRUE.
+        "tls-cluster-allow-legacy-certs" => tls_cluster_allow_legacy_certs: bool = false, MODIFIABLE;
     }
     section "HTTP" {
         /// TCP port for Prometheus metrics, health probes and the web console (0 disables).
@@ -238,10 +235,8 @@ directives! {
         "acllog-max-len" => acllog_max_len: i64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Channels that a new ACL user may use.
         "acl-pubsub-default" => acl_pubsub_default: AclPubsubDefault = AclPubsubDefault::ResetChannels, MODIFIABLE;
-        settings {
-            /// File for logins, denials and administrative commands, or `syslog` (empty disables).
-            "audit-log" => audit_log: Text = Text::default(), IMMUTABLE;
-        }
+        /// File for logins, denials and administrative commands, or `syslog` (empty disables).
+        "audit-log" => audit_log: Text = Text::default(), IMMUTABLE;
     }
     section "Overload" {
         /// Under overload, share time between ACL users, serve the newest reads first and discard those of closed connections.
@@ -267,7 +262,7 @@ directives! {
         /// Limit of the whole process, if it is lower than that of the machine and the cgroup (0 is no further limit).
         "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.
-        "maxmemory-policy" => maxmemory_policy: released::MaxmemoryPolicy = released::MaxmemoryPolicy::NoEviction, MODIFIABLE => released::with_later_policies;
+        "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE;
         /// Databases whose keys are never evicted. They still count toward maxmemory.
         "maxmemory-exempt-databases" => maxmemory_exempt_databases: Databases = Databases::default(), MODIFIABLE;
         /// Number of keys sampled for each eviction.
@@ -334,10 +329,8 @@ directives! {
         "active-defrag-max-scan-fields" => active_defrag_max_scan_fields: i64 = 1000, UNUSED, int(1, LONG_MAX);
         /// Return unused memory to the operating system on a background thread.
         "jemalloc-bg-thread" => jemalloc_bg_thread: bool = true, MODIFIABLE;
-        settings {
-            /// Near the process's memory limit, move unsent replies to a temporary file in dir.
-            "client-output-spill" => client_output_spill: bool = true, MODIFIABLE;
-        }
+        /// Near the process's memory limit, move unsent replies to a temporary file in dir.
+        "client-output-spill" => client_output_spill: bool = true, MODIFIABLE;
     }
     section "Snapshots" {
         /// Save points: take a snapshot after the given seconds if at least the given number of changes occurred.
@@ -466,14 +459,12 @@ directives! {
         "propagation-error-behavior" => propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore, MODIFIABLE;
         /// Maximum number of keys tracked for client-side caching (0 is no limit).
         "tracking-table-max-keys" => tracking_table_max_keys: u64 = 1_000_000, MODIFIABLE, int(0, LONG_MAX);
-        settings {
-            /// Send Russet replicas the access times and frequencies that eviction uses.
-            "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
-            /// Compress new replication connections with zstd, if both ends are Russet and enable it. `yes` and `lz4` mean `zstd`.
-            "repl-compression" => repl_compression: ReplCompression = ReplCompression::No, MODIFIABLE;
-            /// RDB version of the oldest Redis replica, which decides the commands that are refused: 12 for Redis 7.4, 8.2 or 8.4, 13 for 8.6, 14 for 8.8, 15 for 8.10, 17 for 8.12.
-            "replica-assumed-rdb-version" => replica_assumed_rdb_version: i32 = 10, MODIFIABLE, int(10, INT_MAX);
-        }
+        /// Send Russet replicas the access times and frequencies that eviction uses.
+        "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
+        /// Compress new replication connections with zstd, if both ends are Russet and enable it. `yes` and `lz4` mean `zstd`.
+        "repl-compression" => repl_compression: ReplCompression = ReplCompression::No, MODIFIABLE;
+        /// RDB version of the oldest Redis replica, which decides the commands that are refused: 12 for Redis 7.4, 8.2 or 8.4, 13 for 8.6, 14 for 8.8, 15 for 8.10, 17 for 8.12.
+        "replica-assumed-rdb-version" => replica_assumed_rdb_version: i32 = 10, MODIFIABLE, int(10, INT_MAX);
     }
     section "Shutdown" {
         /// Seconds to wait for lagging replicas at shutdown.
@@ -582,12 +573,10 @@ directives! {
         "cluster-slot-migration-log-max-len" => cluster_slot_migration_log_max_len: i64 = 1000, MODIFIABLE, int(0, LONG_MAX);
         /// Lag at which a slot migration pauses writes to transfer ownership (-1 is no limit).
         "slot-migration-max-failover-repl-bytes" => slot_migration_max_failover_repl_bytes: i64 = 0, MODIFIABLE, memory(-1, LONG_MAX);
-        settings {
-            /// After a restart that was covered by a fast or graceful failover, return the role to the former master.
-            "cluster-failback" => cluster_failback: bool = true, MODIFIABLE;
-            /// Milliseconds within which a restarted master must be back to get its role again (0 is cluster-node-timeout).
-            "cluster-failback-window" => cluster_failback_window: u32 = 0, MODIFIABLE, int(0, INT_MAX);
-        }
+        /// After a restart that was covered by a fast or graceful failover, return the role to the former master.
+        "cluster-failback" => cluster_failback: bool = true, MODIFIABLE;
+        /// Milliseconds within which a restarted master must be back to get its role again (0 is cluster-node-timeout).
+        "cluster-failback-window" => cluster_failback_window: u32 = 0, MODIFIABLE, int(0, INT_MAX);
     }
     section "Scripting and monitoring" {
         /// Milliseconds that a script may run before other clients receive BUSY.
@@ -624,12 +613,10 @@ directives! {
         "watchdog-period" => watchdog_period: i32 = 0, HIDDEN, int(0, INT_MAX);
         /// Classes of keyspace events to publish.
         "notify-keyspace-events" => notify_keyspace_events: Notify = Notify::NONE, MODIFIABLE;
-        settings {
-            /// Sample keys to report hits, causes of misses and sizing advice in CACHE.STATS.
-            "cache-stats" => cache_stats: bool = true, MODIFIABLE;
-            /// Up to 32 key prefixes for CACHE.STATS and /metrics, as one space-separated string.
-            "cache-stats-prefixes" => cache_stats_prefixes: Text = Text::default(), MODIFIABLE, Shape::Text(prefixes::check);
-        }
+        /// Sample keys to report hits, causes of misses and sizing advice in CACHE.STATS.
+        "cache-stats" => cache_stats: bool = true, MODIFIABLE;
+        /// Up to 32 key prefixes for CACHE.STATS and /metrics, as one space-separated string.
+        "cache-stats-prefixes" => cache_stats_prefixes: Text = Text::default(), MODIFIABLE, Shape::Text(prefixes::check);
     }
     section "Encodings" {
         /// Maximum number of fields in a listpack-encoded hash.
@@ -678,52 +665,46 @@ directives! {
         "array-sparse-kmin" => array_sparse_kmin: i32 = 5, MODIFIABLE, int(0, 256);
         /// Search vector sets on the main thread wherever that takes less than half a millisecond.
         "vset-force-single-threaded-execution" => vset_force_single_threaded_execution: bool = false, MODIFIABLE;
-        settings {
-            /// Let JSON.SET create the missing objects of its path.
-            "json-auto-create-deep-paths" => json_auto_create_deep_paths: bool = false, MODIFIABLE;
-        }
+        /// Let JSON.SET create the missing objects of its path.
+        "json-auto-create-deep-paths" => json_auto_create_deep_paths: bool = false, MODIFIABLE;
     }
     section "Search" {
         /// Milliseconds after which a query without TIMEOUT fails (0 disables). Partial results are never returned.
         "search-timeout" => search_timeout: u32 = 10_000, MODIFIABLE, int(0, i32::MAX as i64);
-        settings {
-            /// Dialect of a query without DIALECT.
-            "search-default-dialect" => search_default_dialect: i32 = 1, MODIFIABLE, int(1, 4);
-            /// A query that times out always fails.
-            "search-on-timeout" => search_on_timeout: Text = Text::from("fail"), UNUSED, Shape::Text(timeout_policy);
-            /// Queries run on the main thread, in steps.
-            "search-workers" => search_workers: i32 = 0, UNUSED, int(0, INT_MAX);
-            /// All implemented features are always enabled.
-            "search-enable-unstable-features" => search_enable_unstable_features: bool = false, UNUSED;
-            /// A prefix may have any length.
-            "search-min-prefix" => search_min_prefix: i64 = 1, UNUSED, int(1, LONG_MAX);
-            /// A prefix matches all its words.
-            "search-max-prefix-expansions" => search_max_prefix_expansions: i64 = UINT_MAX, UNUSED, int(1, LONG_MAX);
-            /// FT.SEARCH returns at most 1,000,000 results.
-            "search-max-search-results" => search_max_search_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
-            /// FT.AGGREGATE returns at most 1,000,000 rows without a cursor.
-            "search-max-aggregate-results" => search_max_aggregate_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
-        }
+        /// Dialect of a query without DIALECT.
+        "search-default-dialect" => search_default_dialect: i32 = 1, MODIFIABLE, int(1, 4);
+        /// A query that times out always fails.
+        "search-on-timeout" => search_on_timeout: Text = Text::from("fail"), UNUSED, Shape::Text(timeout_policy);
+        /// Queries run on the main thread, in steps.
+        "search-workers" => search_workers: i32 = 0, UNUSED, int(0, INT_MAX);
+        /// All implemented features are always enabled.
+        "search-enable-unstable-features" => search_enable_unstable_features: bool = false, UNUSED;
+        /// A prefix may have any length.
+        "search-min-prefix" => search_min_prefix: i64 = 1, UNUSED, int(1, LONG_MAX);
+        /// A prefix matches all its words.
+        "search-max-prefix-expansions" => search_max_prefix_expansions: i64 = UINT_MAX, UNUSED, int(1, LONG_MAX);
+        /// FT.SEARCH returns at most 1,000,000 results.
+        "search-max-search-results" => search_max_search_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
+        /// FT.AGGREGATE returns at most 1,000,000 rows without a cursor.
+        "search-max-aggregate-results" => search_max_aggregate_results: i64 = 1_000_000, UNUSED, int(-1, LONG_MAX);
     }
     section "Time series" {
-        settings {
-            /// Default size of a time series' chunks in bytes, rounded down to a multiple of 8.
-            "ts-chunk-size-bytes" => ts_chunk_size_bytes: i64 = 4096, MODIFIABLE, int(48, 1 << 20);
-            /// Compaction rules of a time series that a sample creates, such as `avg:1M:30d;max:1h:0m`.
-            "ts-compaction-policy" => ts_compaction_policy: Text = Text::default(), MODIFIABLE, Shape::Text(timeseries::compaction_policy);
-            /// Default treatment of a sample whose time exists: block, first, last, min, max or sum.
-            "ts-duplicate-policy" => ts_duplicate_policy: Text = Text::from("block"), MODIFIABLE, Shape::Text(timeseries::duplicate_policy);
-            /// Default encoding of a time series: compressed or uncompressed.
-            "ts-encoding" => ts_encoding: Text = Text::from("compressed"), MODIFIABLE, Shape::Text(timeseries::encoding);
-            /// Default time difference of IGNORE, in milliseconds.
-            "ts-ignore-max-time-diff" => ts_ignore_max_time_diff: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
-            /// Default value difference of IGNORE.
-            "ts-ignore-max-val-diff" => ts_ignore_max_val_diff: Text = Text::from("0"), MODIFIABLE, Shape::Text(timeseries::difference);
-            /// Threads of RedisTimeSeries for queries across shards. Russet runs them on the event loop.
-            "ts-num-threads" => ts_num_threads: i32 = 3, UNUSED, int(1, 16);
-            /// Default retention period of a time series, in milliseconds (0 keeps all samples).
-            "ts-retention-policy" => ts_retention_policy: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
-        }
+        /// Default size of a time series' chunks in bytes, rounded down to a multiple of 8.
+        "ts-chunk-size-bytes" => ts_chunk_size_bytes: i64 = 4096, MODIFIABLE, int(48, 1 << 20);
+        /// Compaction rules of a time series that a sample creates, such as `avg:1M:30d;max:1h:0m`.
+        "ts-compaction-policy" => ts_compaction_policy: Text = Text::default(), MODIFIABLE, Shape::Text(timeseries::compaction_policy);
+        /// Default treatment of a sample whose time exists: block, first, last, min, max or sum.
+        "ts-duplicate-policy" => ts_duplicate_policy: Text = Text::from("block"), MODIFIABLE, Shape::Text(timeseries::duplicate_policy);
+        /// Default encoding of a time series: compressed or uncompressed.
+        "ts-encoding" => ts_encoding: Text = Text::from("compressed"), MODIFIABLE, Shape::Text(timeseries::encoding);
+        /// Default time difference of IGNORE, in milliseconds.
+        "ts-ignore-max-time-diff" => ts_ignore_max_time_diff: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
+        /// Default value difference of IGNORE.
+        "ts-ignore-max-val-diff" => ts_ignore_max_val_diff: Text = Text::from("0"), MODIFIABLE, Shape::Text(timeseries::difference);
+        /// Threads of RedisTimeSeries for queries across shards. Russet runs them on the event loop.
+        "ts-num-threads" => ts_num_threads: i32 = 3, UNUSED, int(1, 16);
+        /// Default retention period of a time series, in milliseconds (0 keeps all samples).
+        "ts-retention-policy" => ts_retention_policy: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
     }
     section "Bloom and cuckoo filters" {
         /// False positive rate of a Bloom filter that is created without one.

@@ -398,7 +398,7 @@ mod tests {
         let value = encoder.compress(plain.as_bytes()).unwrap();
         let rebuilt = Encoder::rebuild(&value.read().to_predecessor().unwrap()).unwrap();
         assert_eq!(rebuilt.compress(plain.as_bytes()).unwrap().read(), value.read());
-        let mut entry = OwnedEntry::create(b"key", NewValue::Compressed(value.read()), Type::String, None, 0);
+        let mut entry = OwnedEntry::new(b"key", NewValue::Compressed(value.read()), Type::String, None, 0);
         drop((encoder, rebuilt, value));
         entry.edit().set_expire(Some(7));
         let renamed = OwnedEntry::copy_of(entry.read()).with_key(b"other");

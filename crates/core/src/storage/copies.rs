@@ -130,7 +130,7 @@ mod tests {
         let mut copies = EntryCopies::default();
         for (key, value, expire) in values {
             let hash = table.hash(key);
-            copies.push(table.insert_new(hash, key, value, Type::String, expire, 3).into_ref());
+            copies.push(table.insert(hash, key, value, Type::String, expire, 3).into_ref());
         }
         drop(table);
         let seen: Vec<(Vec<u8>, Option<i64>, usize)> = copies

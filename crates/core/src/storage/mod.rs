@@ -39,7 +39,6 @@ pub(crate) mod pass;
 pub(crate) mod prefetch;
 pub mod quicklist;
 pub mod region;
-mod released;
 pub mod segment_view;
 pub mod shared;
 pub(crate) mod simd;

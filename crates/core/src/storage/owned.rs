@@ -10,7 +10,7 @@ unsafe impl Send for OwnedEntry {}
 
 impl OwnedEntry {
     /// Creates an entry for later insertion into a table.
-    pub(crate) fn create(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
+    pub(crate) fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
         OwnedEntry(entry::create(key, value, type_, expire, lru))
     }
 
@@ -22,7 +22,7 @@ impl OwnedEntry {
             Value::Bytes(bytes) => NewValue::Bytes(entry.encoding(), bytes),
             Value::Object(object) => NewValue::Object(entry.encoding(), Box::new(object.clone())),
         };
-        let mut copy = OwnedEntry::create(entry.key(), value, entry.value_type(), entry.expire_at(), entry.lru());
+        let mut copy = OwnedEntry::new(entry.key(), value, entry.value_type(), entry.expire_at(), entry.lru());
         copy.edit().set_raw(entry.is_raw());
         copy.edit().set_blessed(entry.is_blessed());
         copy
@@ -32,7 +32,7 @@ impl OwnedEntry {
     pub fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
         let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
         let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_snapshot()));
-        OwnedEntry::create(entry.key(), value, entry.value_type(), None, 0)
+        OwnedEntry::new(entry.key(), value, entry.value_type(), None, 0)
     }
 
     /// Read access.
@@ -108,7 +108,7 @@ mod tests {
     fn an_entry_moves_to_another_key() {
         let mut table = Table::new(HashSeed::new(2));
         let hash = table.hash(b"a");
-        table.insert_new(hash, b"a", NewValue::Bytes(Encoding::Packed, b"xyz"), Type::Hash, Some(5), 77);
+        table.insert(hash, b"a", NewValue::Bytes(Encoding::Packed, b"xyz"), Type::Hash, Some(5), 77);
         let entry = table.remove(hash, b"a").unwrap().with_key(b"other");
         table.reinsert(entry);
         let entry = table.get(table.hash(b"other"), b"other").unwrap();

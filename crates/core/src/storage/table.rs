@@ -294,7 +294,7 @@ impl Table {
     }
 
     /// Adds an entry for a key that has none.
-    pub(crate) fn insert_new(
+    pub fn insert(
         &mut self,
         hash: u64,
         key: &[u8],

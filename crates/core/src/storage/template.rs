@@ -199,14 +199,6 @@ impl HeldTemplate {
         OWNERS[usize::from(number)].fetch_add(1, Relaxed);
         HeldTemplate(number)
     }
-
-    /// Keeps the template for the life of the process.
-    fn leak(self) -> &'static Template {
-        // SAFETY: this owner is never released.
-        let template = unsafe { Template::by_number(self.0) };
-        std::mem::forget(self);
-        template
-    }
 }
 
 impl Deref for HeldTemplate {
@@ -225,26 +217,6 @@ impl Drop for HeldTemplate {
 }
 
 impl Template {
-    /// The template of this number. It is never freed afterwards.
-    ///
-    /// # Panics
-    /// If no template has this number. Numbers must come from `Template::number`.
-    pub fn of(number: u16) -> &'static Template {
-        let _known = lock();
-        HeldTemplate::new(number).leak()
-    }
-
-    /// The template for these names, which must be sorted and distinct. None if the limit of templates is reached.
-    /// The template is never freed afterwards.
-    pub fn share<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
-        HeldTemplate::share(names).map(HeldTemplate::leak)
-    }
-
-    /// Like `share`, but creates a template only once many hashes have had the names. None if they are out of order.
-    pub fn recognize<'n>(names: impl Iterator<Item = &'n [u8]> + Clone) -> Option<&'static Template> {
-        HeldTemplate::recognize(names).map(HeldTemplate::leak)
-    }
-
     /// The template of an entry, and the values that follow its number. None for an entry of another encoding.
     #[inline]
     pub(crate) fn of_entry<'a>(entry: EntryRef<'a>) -> Option<(&'a Template, &'a [u8])> {
@@ -356,8 +328,8 @@ mod tests {
     #[test]
     fn the_same_names_are_one_template() {
         let names = || [&b"a"[..], b"b", b"aa"].into_iter();
-        let template = Template::share(names()).expect("room for a template");
-        assert_eq!(Template::share(names()).map(Template::number), Some(template.number()));
+        let template = HeldTemplate::share(names()).expect("room for a template");
+        assert_eq!(HeldTemplate::share(names()).map(|held| held.number()), Some(template.number()));
         assert_eq!(
             (template.place_of(b"aa"), template.place_of(b"c"), template.name(0)),
             (Some(2), None, Some(&b"a"[..]))
@@ -367,8 +339,8 @@ mod tests {
     #[test]
     fn names_of_many_hashes_become_a_template() {
         let names = || [&b"seen"[..], b"often"].into_iter();
-        let first = (0..1000).position(|_| Template::recognize(names()).is_some());
+        let first = (0..1000).position(|_| HeldTemplate::recognize(names()).is_some());
         assert_eq!(first, Some(SEEN_MIN as usize - 1));
-        assert!(Template::recognize([&b"often"[..], b"seen"].into_iter()).is_none());
+        assert!(HeldTemplate::recognize([&b"often"[..], b"seen"].into_iter()).is_none());
     }
 }

@@ -288,7 +288,7 @@ impl Codec {
         }
         older.replace_after_bytes = self.thresholds.training_bytes() / 4;
         drop(older);
-        let _content = self.ledger.charge_to(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
+        let _content = self.ledger.charge(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
         let rebuilt = Encoder::rebuild(predecessor)?;
         let encoders = &mut lock(&self.older).encoders;
         // Another thread may have rebuilt an encoder for the same dictionary meanwhile, so remove any duplicate.
@@ -309,7 +309,7 @@ impl Codec {
     }
 
     fn new_samples(&self) -> Samples {
-        Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge_to(Account::Compression, 0) }
+        Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge(Account::Compression, 0) }
     }
 
     /// If the class is collecting training samples, adds `plain` to them. Otherwise counts it toward the class's
@@ -362,7 +362,7 @@ impl Codec {
     /// unless the dictionary lacks many of them and the extension improves compression.
     fn extend(&self, encoder: &Encoder, samples: &Samples) -> Option<Encoder> {
         let _search =
-            self.ledger.charge_to(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
+            self.ledger.charge(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
         // zstd parses a dictionary that starts with its magic number, so a user's bytes must not come first.
         let content = if encoder.is_trained() { encoder.content() } else { vec![0] };
         let mut rest = &samples.bytes[..];
@@ -374,8 +374,8 @@ impl Codec {
         if bytes > EXTENDED_BYTES_MAX || self.extended.bytes_of(Account::Compression) + bytes > total_max {
             return None;
         }
-        let _copies = self.ledger.charge_to(Account::Compression, bytes / 2 * 5);
-        let charge = self.extended.charge_to(Account::Compression, bytes);
+        let _copies = self.ledger.charge(Account::Compression, bytes / 2 * 5);
+        let charge = self.extended.charge(Account::Compression, bytes);
         let extended = Encoder::with_content(&self.totals, &parts.concat(), Some(charge))?;
         let stored_bytes = |encoder: &Encoder| -> Option<usize> {
             duplicates.iter().map(|sample| Some(encoder.compress(sample)?.read().stored_len())).sum()

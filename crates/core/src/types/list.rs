@@ -268,7 +268,7 @@ mod tests {
             let limits = NodeLimits::new(fill);
             let key = [fill as u8];
             let hash = table.hash(&key);
-            table.insert_new(hash, &key, EMPTY, Type::List, None, 0);
+            table.insert(hash, &key, EMPTY, Type::List, None, 0);
             let mut model: Vec<Vec<u8>> = Vec::new();
             let mut seen = [false; 2];
             for step in 0..3000 {

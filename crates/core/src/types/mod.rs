@@ -11,7 +11,6 @@ pub mod geo;
 pub(crate) mod geo_circle;
 pub(crate) mod geo_polygon;
 pub mod hash;
-pub(crate) mod hash_released;
 pub(crate) mod hash_template;
 pub mod hyperloglog;
 pub mod json;

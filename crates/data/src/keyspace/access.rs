@@ -102,7 +102,12 @@ mod tests {
         let mut keyspace = Keyspace::new(1, 5, KeyOrder::ByHash);
         keyspace.set_access(AccessPolicy::Queues);
         for n in 0..3000 {
-            keyspace.db(DbIndex(0)).set_key(&[n as u8, (n >> 8) as u8], Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(DbIndex(0)).set_value(
+                &[n as u8, (n >> 8) as u8],
+                Type::String,
+                NewValue::Int(n),
+                KeepTtl::Clear,
+            );
         }
         (0..1000).for_each(|_| assert!(keyspace.evict_from_queues(5)));
         keyspace.set_access(AccessPolicy::Queues);
@@ -121,7 +126,7 @@ mod tests {
         keyspace.now = UnixMillis(unlucky);
         for n in 0..KEYS {
             let db = DbIndex((n % 2) as u16);
-            keyspace.db(db).set_key(n.to_string().as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(db).set_value(n.to_string().as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         keyspace.now = UnixMillis(1_700_000_000_000);
         let now = keyspace.now;

@@ -410,7 +410,7 @@ mod tests {
         let mut keyspace = Keyspace::new(3, seed, KeyOrder::BySlot);
         keyspace.now = UnixMillis(now_s * 1000);
         for n in 0..20_000 {
-            keyspace.db(DB).set_key(format!("key:{n}").as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(DB).set_value(format!("key:{n}").as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         keyspace
     }

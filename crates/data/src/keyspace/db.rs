@@ -363,17 +363,11 @@ impl Db<'_> {
 
     /// Adds a key that does not exist.
     #[inline]
-    pub(crate) fn add_key(
-        &mut self,
-        key: &[u8],
-        type_: Type,
-        value: NewValue<'_>,
-        expire: Option<i64>,
-    ) -> EntryMut<'_> {
+    pub(crate) fn add(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>) -> EntryMut<'_> {
         self.add_to_change(key, type_, value, expire).entry
     }
 
-    /// Like `add_key`, but returns a handle that keeps the expiry indexes up to date.
+    /// Like `add`, but returns a handle that keeps the expiry indexes up to date.
     pub(super) fn add_to_change(
         &mut self,
         key: &[u8],
@@ -407,7 +401,7 @@ impl Db<'_> {
     }
 
     /// Gives a key this value, whether it exists or not (SET and all commands that store a result).
-    pub(crate) fn set_key(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl) {
+    pub fn set_value(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl) {
         let index = self.index;
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(index, hash, key);
@@ -423,7 +417,7 @@ impl Db<'_> {
             Lookup::Refused(_) => {
                 // An expired key is deleted first, so that the key counts as new.
                 self.expire(key);
-                return self.set_key(key, type_, value, ttl);
+                return self.set_value(key, type_, value, ttl);
             }
             Lookup::Absent(keys) => {
                 let expire = if let KeepTtl::At(at) = ttl { Some(at) } else { None };
@@ -707,8 +701,8 @@ mod tests {
         let mut keyspace = keyspace();
         keyspace.events.propagate_vanished = true;
         let mut db = keyspace.db(DbIndex(0));
-        db.set_key(b"k", Type::String, NewValue::Int(1), KeepTtl::At(1500));
-        db.set_key(b"k", Type::String, NewValue::Int(2), KeepTtl::Keep);
+        db.set_value(b"k", Type::String, NewValue::Int(1), KeepTtl::At(1500));
+        db.set_value(b"k", Type::String, NewValue::Int(2), KeepTtl::Keep);
         assert_eq!(db.lookup_read(b"k").unwrap().expire_at(), Some(1500));
         db.keyspace.now = UnixMillis(1501);
         assert!(db.lookup_read(b"k").is_none());
@@ -721,9 +715,9 @@ mod tests {
         let mut keyspace = keyspace();
         keyspace.events.notify_flags = Notify(u32::MAX);
         let mut db = keyspace.db(DbIndex(0));
-        db.set_key(b"k", Type::String, NewValue::Int(1), KeepTtl::At(1500));
+        db.set_value(b"k", Type::String, NewValue::Int(1), KeepTtl::At(1500));
         db.keyspace.now = UnixMillis(1501);
-        db.set_key(b"k", Type::String, NewValue::Int(2), KeepTtl::Keep);
+        db.set_value(b"k", Type::String, NewValue::Int(2), KeepTtl::Keep);
         assert_eq!(db.lookup_read(b"k").unwrap().expire_at(), None);
         let events: Vec<&str> = keyspace.events.notifications.iter().map(|notification| notification.event).collect();
         assert_eq!((events, keyspace.stats.expired_keys), (vec!["new", "expired", "new"], 1));
@@ -754,15 +748,15 @@ mod tests {
         // A key without an expiry, a key that expires later, and an expired key.
         let prepare = |keyspace: &mut Keyspace| {
             let mut db = keyspace.db(DB);
-            db.set_key(b"a", Type::String, NewValue::Int(1), KeepTtl::Clear);
-            db.set_key(b"later", Type::String, NewValue::Int(2), KeepTtl::At(5000));
-            db.set_key(b"due", Type::String, NewValue::Int(3), KeepTtl::At(999));
+            db.set_value(b"a", Type::String, NewValue::Int(1), KeepTtl::Clear);
+            db.set_value(b"later", Type::String, NewValue::Int(2), KeepTtl::At(5000));
+            db.set_value(b"due", Type::String, NewValue::Int(3), KeepTtl::At(999));
         };
         let steps: [Step; 22] = [
             ("expiry in lookup_read", |k| assert!(k.db(DB).lookup_read(b"due").is_none())),
             ("expiry in lookup_write", |k| assert!(k.db(DB).lookup_write(b"due").is_none())),
             ("expiry in peek", |k| assert!(k.db(DB).peek(b"due").is_none())),
-            ("expiry in set_value", |k| k.db(DB).set_key(b"due", Type::String, NEW, KeepTtl::Keep)),
+            ("expiry in set_value", |k| k.db(DB).set_value(b"due", Type::String, NEW, KeepTtl::Keep)),
             ("expiry in random_key", |k| {
                 while k.db(DB).inspect(b"due").is_some() {
                     assert!(k.db(DB).random_key().is_some());
@@ -771,15 +765,15 @@ mod tests {
             ("active expiry", |k| assert_eq!(k.active_expire_slice(10), 1)),
             ("eviction", |k| assert!(k.db(DB).evict(b"a"))),
             ("add", |k| {
-                k.db(DB).add_key(b"new", Type::String, NEW, None);
+                k.db(DB).add(b"new", Type::String, NEW, None);
             }),
             ("add of a hidden key", |k| {
                 k.policy.on_due = OnDue::Hide;
-                k.db(DB).add_key(b"due", Type::String, NEW, None);
+                k.db(DB).add(b"due", Type::String, NEW, None);
             }),
-            ("set_value of a new key", |k| k.db(DB).set_key(b"new", Type::String, NEW, KeepTtl::Clear)),
-            ("set_value", |k| k.db(DB).set_key(b"a", Type::String, NEW, KeepTtl::Clear)),
-            ("set_value with a time", |k| k.db(DB).set_key(b"later", Type::String, NEW, KeepTtl::At(9999))),
+            ("set_value of a new key", |k| k.db(DB).set_value(b"new", Type::String, NEW, KeepTtl::Clear)),
+            ("set_value", |k| k.db(DB).set_value(b"a", Type::String, NEW, KeepTtl::Clear)),
+            ("set_value with a time", |k| k.db(DB).set_value(b"later", Type::String, NEW, KeepTtl::At(9999))),
             ("lookup_write", |k| k.db(DB).lookup_write(b"a").unwrap().set_int(7)),
             ("set_expire", |k| assert!(k.db(DB).set_expire(b"a", Some(9999)))),
             ("set_expire to nothing", |k| assert!(k.db(DB).set_expire(b"later", None))),

@@ -230,7 +230,7 @@ fn is_evictable(entry: EntryRef<'_>, volatile_only: bool) -> bool {
 
 impl Keyspace {
     /// Evicts one key by this policy; false if there is none to evict.
-    pub(crate) fn evict_key(&mut self, policy: EvictionPolicy) -> bool {
+    pub fn evict_one(&mut self, policy: EvictionPolicy) -> bool {
         self.evict_pool.is_search_unfinished = false;
         let mut is_evicted = self.evict_unspared(policy);
         if !is_evicted {
@@ -245,7 +245,7 @@ impl Keyspace {
         is_evicted
     }
 
-    /// After `evict_key` has failed: is there an evictable key, which a later call will find?
+    /// After `evict_one` has failed: is there an evictable key, which a later call will find?
     pub(crate) fn is_searching_for_victim(&self) -> bool {
         self.evict_pool.is_search_unfinished
     }
@@ -477,10 +477,10 @@ mod tests {
         for n in 0..2000i64 {
             keyspace.now = UnixMillis(n * 1000 + 1);
             let ttl = if n % 2 == 0 { KeepTtl::At(10_000_000 + n * 1000) } else { KeepTtl::Clear };
-            keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
+            keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
         }
         for _ in 0..800 {
-            assert!(keyspace.evict_key(policy));
+            assert!(keyspace.evict_one(policy));
         }
         keyspace
     }
@@ -503,10 +503,10 @@ mod tests {
         for n in 0..20_000i64 {
             keyspace.now = UnixMillis(n * 1000);
             let key = if n < 12_000 { format!("{n}") } else { format!("{{recent}}{n}") };
-            keyspace.db(DbIndex(0)).set_key(key.as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+            keyspace.db(DbIndex(0)).set_value(key.as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
         }
         let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
-        assert!((0..4000).all(|_| keyspace.evict_key(policy)));
+        assert!((0..4000).all(|_| keyspace.evict_one(policy)));
         assert!(survivors(&mut keyspace, 0..12_000) < 8040);
     }
 
@@ -520,9 +520,9 @@ mod tests {
             for n in (0..50 + volatile + persistent).rev() {
                 keyspace.now = UnixMillis(if n < 50 { 60_000 } else { 1 });
                 let ttl = if n < 50 + volatile { KeepTtl::At(90_000 + n * 1000) } else { KeepTtl::Clear };
-                keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
+                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
             }
-            assert!((0..50).all(|_| keyspace.evict_key(EvictionPolicy { order, volatile_only: true, samples: 5 })));
+            assert!((0..50).all(|_| keyspace.evict_one(EvictionPolicy { order, volatile_only: true, samples: 5 })));
             assert!(survivors(&mut keyspace, 0..50) >= kept_min, "{order:?}");
         }
     }
@@ -534,10 +534,10 @@ mod tests {
             for n in 0..250 {
                 keyspace.now = UnixMillis(if n < 50 { 1000 } else { long_written_at });
                 let value = if n < 50 { NewValue::Int(n) } else { NewValue::Bytes(Encoding::Inline, &[0; 1000]) };
-                keyspace.db(DbIndex(0)).set_key(format!("{n}").as_bytes(), Type::String, value, KeepTtl::Clear);
+                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, value, KeepTtl::Clear);
             }
             let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
-            assert!((0..100).all(|_| keyspace.evict_key(policy)));
+            assert!((0..100).all(|_| keyspace.evict_one(policy)));
             assert!(short_kept.contains(&survivors(&mut keyspace, 0..50)), "{long_written_at}");
         }
     }
@@ -552,7 +552,7 @@ mod tests {
             let mut keyspace = Keyspace::new(1, 4, order);
             let set = |keyspace: &mut Keyspace, n: i64| {
                 keyspace.now = UnixMillis(if victims == Lru { n * 100 } else { 0 });
-                keyspace.db(DbIndex(0)).set_key(
+                keyspace.db(DbIndex(0)).set_value(
                     format!("{n}").as_bytes(),
                     Type::String,
                     NewValue::Int(n),
@@ -571,7 +571,7 @@ mod tests {
                 set(&mut keyspace, n);
             }
             let policy = EvictionPolicy { order: victims, volatile_only: false, samples: 5 };
-            assert!((0..2000).all(|_| keyspace.evict_key(policy)));
+            assert!((0..2000).all(|_| keyspace.evict_one(policy)));
             let lost = 30_000 - survivors(&mut keyspace, 40_000..70_000);
             assert!(lost < lost_max, "{order:?}, {victims:?}: {lost}");
         }
@@ -583,7 +583,7 @@ mod tests {
             let policy = EvictionPolicy { order, volatile_only: false, samples: 5 };
             let mut keyspace = Keyspace::new(1, 4, KeyOrder::ByHash);
             for n in (0..200).rev() {
-                keyspace.db(DbIndex(0)).set_key(
+                keyspace.db(DbIndex(0)).set_value(
                     format!("{n}").as_bytes(),
                     Type::String,
                     NewValue::Int(n),
@@ -594,9 +594,9 @@ mod tests {
                 }
             }
             keyspace.spare_last_writes();
-            assert!((0..197).all(|_| keyspace.evict_key(policy)));
+            assert!((0..197).all(|_| keyspace.evict_one(policy)));
             assert_eq!(survivors(&mut keyspace, 0..2), 2, "{order:?}");
-            assert!((0..3).all(|_| keyspace.evict_key(policy)));
+            assert!((0..3).all(|_| keyspace.evict_one(policy)));
         }
     }
 
@@ -606,7 +606,7 @@ mod tests {
             let policy = EvictionPolicy { order, volatile_only: true, samples: 5 };
             let mut keyspace = filled(policy);
             let mut more = 0;
-            while keyspace.evict_key(policy) {
+            while keyspace.evict_one(policy) {
                 more += 1;
             }
             assert_eq!((more, keyspace.total_keys()), (200, 1000), "{order:?}");

@@ -117,7 +117,7 @@ mod tests {
         for n in 0..5000i64 {
             let mut db = keyspace.db(DbIndex((n % 2) as u16));
             let at = if n % 5 == 0 { 777 } else { n };
-            db.set_key(format!("k{n}").as_bytes(), Type::String, NewValue::Int(at), KeepTtl::At(at));
+            db.set_value(format!("k{n}").as_bytes(), Type::String, NewValue::Int(at), KeepTtl::At(at));
         }
         keyspace.now = UnixMillis(1000);
         let expected = (0..5000).filter(|n| if n % 5 == 0 { true } else { *n < 1000 }).count();
@@ -142,9 +142,9 @@ mod tests {
         assert_eq!(average(&keyspace), 0);
         let mut db = keyspace.db(DbIndex(0));
         for (key, at) in [(b"a", 2000), (b"b", 4000), (b"c", i64::MAX)] {
-            db.set_key(key, Type::String, NewValue::Int(1), KeepTtl::At(at));
+            db.set_value(key, Type::String, NewValue::Int(1), KeepTtl::At(at));
         }
-        db.set_key(b"d", Type::String, NewValue::Int(1), KeepTtl::Clear);
+        db.set_value(b"d", Type::String, NewValue::Int(1), KeepTtl::Clear);
         assert!(average(&keyspace) > i64::MAX / 4);
         keyspace.db(DbIndex(0)).delete(b"c");
         assert_eq!(average(&keyspace), 2000);
@@ -163,7 +163,7 @@ mod tests {
     fn among_many_databases_the_next_expiry_is_found_by_cron_and_by_each_slice() {
         let mut keyspace = Keyspace::new(100, 9, KeyOrder::ByHash);
         for n in 0..100 {
-            keyspace.db(DbIndex(n)).set_key(b"k", Type::String, NewValue::Int(0), KeepTtl::At(1000 - i64::from(n)));
+            keyspace.db(DbIndex(n)).set_value(b"k", Type::String, NewValue::Int(0), KeepTtl::At(1000 - i64::from(n)));
         }
         keyspace.forget_empty_databases();
         assert_eq!(keyspace.polled_next_due(), Some(901));

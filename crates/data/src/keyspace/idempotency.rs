@@ -107,7 +107,7 @@ mod tests {
         stream.last_id = StreamId::new(last_entry_s * 1000, 0);
         stream.additions = Some(Box::new(records));
         let mut keyspace = Keyspace::new(1, 5, KeyOrder::ByHash);
-        keyspace.db(DbIndex(0)).add_key(b"key", Type::Stream, stream::new_value(stream), None);
+        keyspace.db(DbIndex(0)).add(b"key", Type::Stream, stream::new_value(stream), None);
         keyspace.policy.on_due = on_due;
         keyspace.now = UnixMillis(now_s * 1000);
         free_idempotency_records(&mut keyspace);

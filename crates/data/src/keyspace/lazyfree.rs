@@ -178,7 +178,7 @@ impl Garbage {
     /// Queues a value of about `bytes`, which from now on counts as working memory instead of data. It represents
     /// `keys` keys.
     pub fn push_sized(&mut self, value: impl Send + 'static, keys: u64, bytes: usize) {
-        let charge = FreeingCharge { _charge: self.retention.ledger().charge_to(Account::LazyFree, bytes) };
+        let charge = FreeingCharge { _charge: self.retention.ledger().charge(Account::LazyFree, bytes) };
         self.push_other((value, charge), keys);
     }
 

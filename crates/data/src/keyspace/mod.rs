@@ -1,9 +1,9 @@
 //! The keyspace: databases of keys, expiry, eviction, and the events that follow from changes.
 //!
-//! **Every change of a key goes through one of the functions of `Db`**: `lookup_write`, `add_key`, `set_key`,
+//! **Every change of a key goes through one of the functions of `Db`**: `lookup_write`, `add`, `set_value`,
 //! `set_expire`, `delete`, `take`, `put_back`, and through `Keyspace::{flush, swap}`. Each of them first calls
 //! `Keyspace::before_change`, where a snapshot copies the entry that is about to change. Storage provides no other
-//! write access (`EntryMut` comes from `lookup_write` and `add_key` only), and a test counts the calls. Defragmentation
+//! write access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls. Defragmentation
 //! and compression bypass it, because they leave the value as it is.
 //!
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
@@ -34,7 +34,6 @@ pub mod lru;
 mod occupied;
 mod piece;
 mod pinned;
-mod released;
 pub mod retention;
 pub mod s3fifo;
 pub(crate) mod size_histograms;

@@ -126,7 +126,7 @@ impl Pieces {
     pub(super) fn push(&mut self, retention: &mut Retention, db: DbIndex, entry: EntryRef<'_>) {
         let piece = self.filling.get_or_insert_with(|| {
             let entries = EntryCopies::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
-            let hold = Arc::new(retention.ledger().charge_to(self.account, entries.allocated_bytes() + FIXED_BYTES));
+            let hold = Arc::new(retention.ledger().charge(self.account, entries.allocated_bytes() + FIXED_BYTES));
             SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None }
         });
         match piece.runs.last_mut() {

@@ -69,7 +69,7 @@ impl Retention {
     pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Retention {
         let holds = BTreeMap::new();
         let strings = VecDeque::new();
-        let queue = ledger.charge_to(Account::ClientOutput, 0);
+        let queue = ledger.charge(Account::ClientOutput, 0);
         Retention { ledger, seed, holds, prune_at: PRUNED_MIN, strings, strings_added: 0, queue }
     }
 
@@ -156,7 +156,7 @@ impl Retention {
         match (held.has_holders(), object) {
             // A reply shares the string, possibly in addition to a registered holder.
             (is_held, Object::Blob(string)) if string.owners() > 1 + usize::from(is_held) => {
-                self.retain_string(string.clone(), Account::ClientOutput);
+                self.keep_string(string.clone(), Account::ClientOutput);
             }
             (true, _) => {
                 for holder in held.charged_holders() {
@@ -170,9 +170,9 @@ impl Retention {
 
     /// Charges a string that no longer belongs to a key to `account`, until its other owners have dropped it. Call this
     /// only once per string.
-    pub(crate) fn retain_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
+    pub(crate) fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
         const HEADER_BYTES: usize = 32;
-        let charge = self.ledger.charge_to(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
+        let charge = self.ledger.charge(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
         string.mark_retained();
         self.strings.push_back((string, charge));
         self.strings_added += 1;

@@ -271,9 +271,9 @@ mod tests {
         if db.lookup_read(key.as_bytes()).is_some() {
             return true;
         }
-        db.set_key(key.as_bytes(), Type::String, NewValue::Int(1), KeepTtl::Clear);
+        db.set_value(key.as_bytes(), Type::String, NewValue::Int(1), KeepTtl::Clear);
         while keyspace.total_keys() > room {
-            assert!(keyspace.evict_key(POLICY));
+            assert!(keyspace.evict_one(POLICY));
         }
         false
     }
@@ -312,10 +312,10 @@ mod tests {
         keyspace.set_access(AccessPolicy::Queues);
         for n in 0..3000 {
             let mut db = keyspace.db(DbIndex(n % 3));
-            db.set_key(n.to_string().as_bytes(), Type::String, NewValue::Int(1), KeepTtl::Clear);
+            db.set_value(n.to_string().as_bytes(), Type::String, NewValue::Int(1), KeepTtl::Clear);
             db.lookup_read(n.to_string().as_bytes());
         }
-        (0..3000).for_each(|n| assert!(keyspace.evict_key(POLICY), "{n}"));
-        assert!(!keyspace.evict_key(POLICY));
+        (0..3000).for_each(|n| assert!(keyspace.evict_one(POLICY), "{n}"));
+        assert!(!keyspace.evict_one(POLICY));
     }
 }

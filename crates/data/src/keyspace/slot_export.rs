@@ -144,7 +144,7 @@ mod tests {
     fn expired_keys_move_only_if_they_are_not_about_to_be_deleted() {
         for (on_due, expected) in [(OnDue::Delete, 0), (OnDue::Hide, 1)] {
             let mut keyspace = Keyspace::new(1, 1, KeyOrder::BySlot);
-            keyspace.db(DbIndex(0)).set_key(b"k", Type::String, NewValue::Int(1), KeepTtl::At(5));
+            keyspace.db(DbIndex(0)).set_value(b"k", Type::String, NewValue::Int(1), KeepTtl::At(5));
             (keyspace.now.0, keyspace.policy.on_due) = (10, on_due);
             keyspace.begin_slot_walk(Slot::of_key(b"k"));
             assert_eq!(keyspace.slot_walk_step().1.iter().flat_map(|piece| piece.iter()).count(), expected);
@@ -168,7 +168,7 @@ mod tests {
                     return;
                 }
                 let value = rng.below(1 << 40) as i64;
-                keyspace.db(DbIndex(db)).set_key(&key, Type::String, NewValue::Int(value), KeepTtl::Clear);
+                keyspace.db(DbIndex(db)).set_value(&key, Type::String, NewValue::Int(value), KeepTtl::Clear);
                 if is_of_slot {
                     model.insert((db, key), value);
                 }

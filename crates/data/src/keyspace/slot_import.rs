@@ -157,7 +157,7 @@ mod tests {
         for number in 0..count {
             let ttl = if number % 2 == 0 { KeepTtl::At(1000 + number) } else { KeepTtl::Clear };
             let key = format!("{prefix}:{number}");
-            keyspace.db(DB).set_key(key.as_bytes(), Type::String, NewValue::Int(number), ttl);
+            keyspace.db(DB).set_value(key.as_bytes(), Type::String, NewValue::Int(number), ttl);
         }
     }
 

@@ -83,7 +83,7 @@ mod tests {
             for n in 0..3000i64 {
                 let key = if n % 3 == 0 { format!("key:{n}") } else { format!("{{tag}}:{n}") };
                 let ttl = if n % 2 == 0 { KeepTtl::At(1000 + n) } else { KeepTtl::Clear };
-                keyspace.db(DbIndex(0)).set_key(key.as_bytes(), Type::String, NewValue::Int(n), ttl);
+                keyspace.db(DbIndex(0)).set_value(key.as_bytes(), Type::String, NewValue::Int(n), ttl);
             }
             let tagged = (0..3000).filter(|n| n % 3 != 0).count();
             assert_eq!(keyspace.count_in_slot(DbIndex(0), slot), tagged);

@@ -75,7 +75,7 @@ enum Location {
 impl Location {
     /// Retains a removed database, whose memory no longer counts as data.
     fn flushed(retention: &Retention, state: DbState) -> Location {
-        let charge = retention.ledger().charge_to(Account::Snapshots, state.estimated_bytes());
+        let charge = retention.ledger().charge(Account::Snapshots, state.estimated_bytes());
         Location::Flushed(Box::new(state), charge)
     }
 }

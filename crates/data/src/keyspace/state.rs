@@ -164,11 +164,6 @@ impl DbState {
         [self.table.next_due(), self.indexes.fields.next_due()].into_iter().flatten().min()
     }
 
-    /// The earliest time at which a hash field expires.
-    pub(super) fn next_field_due(&self) -> Option<i64> {
-        self.indexes.fields.next_due()
-    }
-
     /// Bytes of the index of keys that expire.
     pub(super) fn index_bytes(&self) -> usize {
         self.table.expiry_index_bytes()
@@ -316,7 +311,7 @@ impl<'s> Keys<'s> {
         lru: u32,
     ) -> Found<'s> {
         let Keys { table, indexes } = self;
-        let mut entry = table.insert_new(hash, key, value, type_, expire, lru);
+        let mut entry = table.insert(hash, key, value, type_, expire, lru);
         if SeriesAndSuggestions::has(type_) {
             indexes.series_and_suggestions.insert(&mut entry);
         }

@@ -66,7 +66,7 @@ impl SlotStream {
             None,
             Vec::new(),
         );
-        let buffers = ledger.charge_to(Account::SlotMigration, 0);
+        let buffers = ledger.charge(Account::SlotMigration, 0);
         let job = StreamJob { requests: received, sink, buffers, sender, wake, sleep, key_delay_us };
         (SlotStream { requests: Some(requests), output, ledger: ledger.clone() }, Box::new(job))
     }
@@ -79,7 +79,7 @@ impl SlotStream {
     /// Passes `commands` through verbatim. They must begin with a SELECT if they depend on the selected database.
     pub fn send_commands(&self, commands: Vec<u8>) {
         // Charge for the commands twice, because the job copies them into its buffer.
-        let charge = self.ledger.charge_to(Account::SlotMigration, commands.capacity() + commands.len());
+        let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
         self.send(Request::Commands(commands, charge));
     }
 
@@ -120,7 +120,7 @@ struct ChunkSender {
 impl ByteSink for ChunkSender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if !bytes.is_empty() {
-            let charge = self.ledger.charge_to(Account::SlotMigration, alloc::good_size(bytes.len()));
+            let charge = self.ledger.charge(Account::SlotMigration, alloc::good_size(bytes.len()));
             let sent = self.sender.send(JobOutput::Part(bytes.to_vec(), charge));
             sent.map_err(|_| io::Error::other("nobody wants these keys any more"))?;
         }
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn keys_and_commands_keep_their_order() {
         let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
-        keyspace.db(DbIndex(1)).set_key(b"{tag}", Type::String, NewValue::Int(5), KeepTtl::At(77));
+        keyspace.db(DbIndex(1)).set_value(b"{tag}", Type::String, NewValue::Int(5), KeepTtl::At(77));
         let (mut stream, mut job) = SlotStream::with_ledger(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
         for _ in 0..2 {
             keyspace.begin_slot_walk(Slot::of_key(b"{tag}"));

@@ -35,7 +35,7 @@ pub(super) fn write_charged(
             temporary = temporary.max(value.plain_len());
         }
         if let Value::Object(object) = entry.value()
-            && sink.serializes_whole(entry.value_type().into())
+            && sink.serializes_whole(entry.value_type())
         {
             // A serialized value can be larger than the value in memory, and its buffer grows by doubling.
             temporary = temporary.max(3 * object.memory_bytes());
@@ -62,8 +62,8 @@ pub trait PieceSink: Send {
     }
 
     /// Whether the sink builds the entire serialization of a value of this type in memory.
-    fn serializes_whole(&self, type_: russet_core::released::Type) -> bool {
-        Type::from(type_) == Type::Json
+    fn serializes_whole(&self, type_: Type) -> bool {
+        type_ == Type::Json
     }
 
     /// Creates the output file if it does not exist yet. A failure is reported later, by `finish`.
@@ -171,7 +171,7 @@ impl Snapshot {
         wake: Wake,
         sleep: Sleep,
     ) -> (Snapshot, Box<dyn Job>) {
-        Snapshot::with_charge(sink, Ledger::default().charge_to(Account::Snapshots, 0), options, wake, sleep)
+        Snapshot::with_charge(sink, Ledger::default().charge(Account::Snapshots, 0), options, wake, sleep)
     }
 
     /// As `new`. `buffers` is the charge for the sink's memory.

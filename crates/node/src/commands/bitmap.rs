@@ -294,7 +294,7 @@ fn check_growth(cx: &mut DataContext<'_>, bytes: usize) -> Result<(), CommandErr
 fn bitconvert(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     if let (_, false) = prepare(cx, key)? {
-        cx.db.add_key(key, Type::String, bitmap::new_bytes(&[]), None);
+        cx.db.add(key, Type::String, bitmap::new_bytes(&[]), None);
         cx.db.modified(key);
         cx.propagate_as(&[b"SET", key, b""]);
     }
@@ -408,7 +408,7 @@ fn change<R>(
 ) -> R {
     let len = ranges.clone().map(|range| range.end).max().unwrap_or(0);
     if !exists {
-        let mut entry = cx.db.add_key(key, Type::String, bitmap::new_bytes(&[]), None);
+        let mut entry = cx.db.add(key, Type::String, bitmap::new_bytes(&[]), None);
         return change_ranges(&mut entry, len, ranges, edit);
     }
     match cx.db.lookup_write(key) {
@@ -520,7 +520,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     if result.is_empty() {
         store_empty_result(cx, destination);
     } else {
-        cx.db.set_key(destination, Type::String, string::new_bytes(&result, Some(result.clone())), KeepTtl::Clear);
+        cx.db.set_value(destination, Type::String, string::new_bytes(&result, Some(result.clone())), KeepTtl::Clear);
         if let Some(mut entry) = cx.db.lookup_write(destination) {
             entry.set_raw(true);
         }

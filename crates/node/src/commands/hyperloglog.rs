@@ -142,7 +142,7 @@ fn store(cx: &mut DataContext<'_>, key: &[u8], bytes: &[u8]) {
         entry.set_raw(true);
         return;
     }
-    cx.db.set_key(key, Type::String, value, KeepTtl::Keep);
+    cx.db.set_value(key, Type::String, value, KeepTtl::Keep);
     if let Some(mut entry) = cx.db.lookup_write(key) {
         entry.set_raw(true);
     }

@@ -302,7 +302,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
 /// Records a REPLCONF option that a replica sends before it requests a sync.
 fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let now = cx.now.mono;
-    let accepts_compression = cx.server.settings().repl_compression.is_enabled();
+    let accepts_compression = cx.server.config.repl_compression.is_enabled();
     let replica = cx.server.replication.replicas.of(cx.client.0, now);
     match name {
         b"listening-port" => replica.port = context::integer(value)? as u16,

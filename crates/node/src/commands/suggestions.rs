@@ -86,7 +86,7 @@ fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
             let mut suggestions = Suggestions::default();
             let result = add(&mut suggestions);
             if result.0 {
-                cx.db.add_key(key, Type::Suggestions, module::new_value(Box::new(suggestions)), None);
+                cx.db.add(key, Type::Suggestions, module::new_value(Box::new(suggestions)), None);
             }
             result
         }

@@ -324,7 +324,7 @@ impl Node {
         let bytes = russet_server::internal::shrink_tables(&mut self.server)
             + self.batch.shrink_buffers()
             + self.scheduler.shrink_buffers();
-        self.cron.table_charge = Some(self.server.keyspace.ledger().charge_to(Account::Connections, bytes));
+        self.cron.table_charge = Some(self.server.keyspace.ledger().charge(Account::Connections, bytes));
         self.cron.shrink_at = self.server.now.mono.plus_us(SHRINK_INTERVAL_US);
     }
 

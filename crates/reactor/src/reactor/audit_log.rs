@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use russet_core::internal::Settings;
 use russet_server::internal::audit::{AuditLog, BATCH_BYTES_MAX, Record};
 
 use super::{logging, threads};
@@ -55,12 +54,12 @@ pub(super) struct LineStream {
 
 /// Refuses a path that the server uses for something else.
 pub(super) fn check(config: &Config) -> Result<(), String> {
-    let name = Settings::of(config).audit_log;
-    if name.is_empty() || *name == *b"syslog" || name.starts_with(b"/dev/") {
+    let name = &config.audit_log;
+    if name.is_empty() || **name == *b"syslog" || name.starts_with(b"/dev/") {
         return Ok(());
     }
     let resolve = |file: &[u8]| Path::new(OsStr::from_bytes(&config.dir)).join(OsStr::from_bytes(file));
-    let path = resolve(&name);
+    let path = resolve(name);
     let others = [&config.logfile, &config.dbfilename, &config.aclfile, &config.cluster_config_file, &config.pidfile];
     if path.is_dir() || others.iter().any(|other| resolve(other) == path) {
         return Err(format!("audit-log needs a file of its own, which {} is not", name.display()));
@@ -71,8 +70,7 @@ pub(super) fn check(config: &Config) -> Result<(), String> {
 /// Opens the configured destination, if there is one.
 pub(super) fn open(config: &Config) -> Result<Option<Destination>, String> {
     check(config)?;
-    let settings = Settings::of(config);
-    let name = settings.audit_log;
+    let name = &config.audit_log;
     let opened = match &name[..] {
         b"" => return Ok(None),
         b"syslog" => Destination::syslog(config),

@@ -25,7 +25,6 @@ mod platform;
 pub mod start;
 mod supervisor;
 pub mod sys;
-pub(crate) mod templates;
 mod threads;
 mod title;
 pub(crate) mod tls;

@@ -17,9 +17,6 @@ pub fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
 
 /// Frees the hash templates that no hash uses. The event loop calls this between commands.
 pub(super) fn free_unused_templates() {
-    if !super::templates::is_freeing_enabled() {
-        return;
-    }
     // SAFETY: the process runs only the server's code. Only COPY takes a value's bytes out of its entry, and it stores
     // them within the same command.
     unsafe { russet_core::internal::free_unused_templates() }

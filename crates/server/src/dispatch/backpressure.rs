@@ -134,18 +134,19 @@ fn lacks_room(server: &Server, client: &Client, info: &CommandInfo) -> bool {
 
 /// Would this write add to a backlog that is at its budget?
 fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
-    if !BACKLOGGED.into_iter().any(|account| server.memory.delays_for(account)) {
+    if !BACKLOGGED.into_iter().any(|account| server.memory.is_delayed_by(account)) {
         return false;
     }
     let is_script = info.flags.has(Flags::SCRIPT_RUNNER);
     let found = info.find_keys(argv).unwrap_or_default();
     let keys = || found.iter().filter_map(|(at, _)| argv.get(*at));
     let memory = &server.memory;
-    if found.is_empty() || memory.delays_for(Account::Aof) {
+    if found.is_empty() || memory.is_delayed_by(Account::Aof) {
         return true;
     }
     let is_migrating = |slot| server.slot_moves.exports.values().any(|export| export.about.slots.has(slot));
-    if memory.delays_for(Account::SlotMigration) && keys().any(|key| is_migrating(server.keyspace.slot_in(db, key))) {
+    if memory.is_delayed_by(Account::SlotMigration) && keys().any(|key| is_migrating(server.keyspace.slot_in(db, key)))
+    {
         return true;
     }
     // A write to a key that the snapshot has already captured adds nothing to the snapshot's backlog. It may still have
@@ -154,7 +155,7 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
         script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
             && server.memory_budget().is_exhausted(Account::Snapshots)
     };
-    memory.delays_for(Account::Snapshots)
+    memory.is_delayed_by(Account::Snapshots)
         && (is_script || !keys().all(|key| server.keyspace.is_captured(db, key)) || may_evict())
 }
 

@@ -69,7 +69,7 @@ pub(super) fn send_pending_invalidations(server: &mut Server, acting: Option<Cli
         }
         if let Some(Touched { db, key, by_client }) = touched.get(at) {
             let by = if *by_client { acting } else { None };
-            tracking::invalidate_in(server, *db, key, by);
+            tracking::invalidate(server, *db, key, by);
         }
     }
     server.keyspace.events.touched_told = touched.len();

@@ -77,7 +77,7 @@ pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     if config.import_mode {
         return None;
     }
-    EvictionPolicy::of(server.settings().maxmemory_policy(config), config.maxmemory_samples.max(1) as usize)
+    EvictionPolicy::of(server.config.maxmemory_policy, config.maxmemory_samples.max(1) as usize)
 }
 
 /// Evicts keys until the data are within their limit, or the slice ends. The commands of a turn share one slice for
@@ -462,7 +462,7 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
 fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usize) -> bool {
     let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
     if !exceeds_share && let Some(policy) = policy {
-        let has_evicted = keyspace.evict_key(policy);
+        let has_evicted = keyspace.evict_one(policy);
         if has_evicted {
             return true;
         }

@@ -115,8 +115,8 @@ fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supp
     if entry.is_none() && blocked.block.unblock_on_nokey {
         return retry_without_key(server, id);
     }
-    let may_serve = blocked.block.unblock_on_nokey
-        || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.value_type().into()));
+    let may_serve =
+        blocked.block.unblock_on_nokey || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.value_type()));
     if may_serve { retry_command(server, id) } else { Supply::Exhausted }
 }
 
@@ -224,7 +224,7 @@ fn flush_samples(server: &mut Server, id: ClientId) -> bool {
 
 fn is_awaiting_samples(clients: &Clients, id: ClientId) -> bool {
     let blocked = clients.get(id).and_then(|client| client.blocked.as_deref());
-    blocked.is_some_and(|blocked| blocked.block.wanted == Some(Type::TimeSeries.into()))
+    blocked.is_some_and(|blocked| blocked.block.wanted == Some(Type::TimeSeries))
 }
 
 /// Shortens the request of a blocked TS.READ, so that its next execution does not block.

@@ -1,7 +1,5 @@
 //! Applies the configuration to the other parts of the server: at the start, and after CONFIG SET.
 
-use russet_core::internal::Settings;
-
 use crate::base::log;
 use crate::cluster;
 use crate::config::AppendFsync;
@@ -39,9 +37,8 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
 /// Copies configured values to the parts of the server that keep their own: at the start and after CONFIG SET.
 pub fn apply_config(server: &mut Server) {
     let config = &server.config;
-    let settings = Settings::of(&server.config);
     log::hide_user_data(config.hide_user_data_from_log);
-    server.keyspace.set_maxmemory_policy(settings.maxmemory_policy(config), config.lfu_decay_time as u32);
+    server.keyspace.set_maxmemory_policy(config.maxmemory_policy, config.lfu_decay_time as u32);
     let policy = &mut server.keyspace.policy;
     policy.lfu_log_factor = config.lfu_log_factor as u32;
     policy.lazyfree_lazy_expire = config.lazyfree_lazy_expire;
@@ -55,8 +52,7 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.compression.configure(config.value_compression.then_some(thresholds));
     server.keyspace.pin_databases(config.pinned_databases());
     server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
-    super::metrics::cache_stats::apply_settings(&mut server.keyspace, &settings);
-    server.ext_mut().settings = settings;
+    super::metrics::cache_stats::apply_config(&mut server.keyspace, config);
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();
     server.update_write_restrictions();

@@ -1,7 +1,6 @@
 //! The contexts that are passed to command handlers. Data commands can access only keys; server-side commands can
 //! access the whole server.
 
-use russet_core::internal::Settings;
 use russet_protocols::internal::Feature;
 
 use crate::acl::User;
@@ -47,17 +46,10 @@ pub struct DataContext<'a> {
     /// The client's user, unless that is allowed everything.
     pub(crate) restricted_user: Option<&'a User>,
     pub(crate) bigs: &'a [BigArg],
-    pub(crate) settings: &'a Settings,
     pub(crate) older_replicas: &'a OlderReplicas,
 }
 
 impl DataContext<'_> {
-    /// The current values of the directives that `config` lacks.
-    #[inline]
-    pub(crate) fn settings(&self) -> &Settings {
-        self.settings
-    }
-
     /// Must be called before a command introduces `feature` into the data. The error calls the feature `subject`.
     ///
     /// # Errors

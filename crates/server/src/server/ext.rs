@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::internal::Settings;
 use russet_data::internal::{Reserves, SizeHistograms};
 
 use super::Server;
@@ -24,8 +23,6 @@ use crate::time_share::Overrun;
 /// Reached through `Server::ext` and `Server::ext_mut`.
 #[derive(Debug, Default)]
 pub struct ServerExt {
-    /// Parsed from `Server::config` by `apply_config`.
-    pub(crate) settings: Settings,
     /// The input of the time budgets.
     pub overrun: Overrun,
     pub(crate) disk_stall: DiskStall,
@@ -98,6 +95,16 @@ pub struct ExtStats {
 }
 
 impl Server {
+    #[inline]
+    pub(crate) fn ext(&self) -> &ServerExt {
+        &self.metrics.ext
+    }
+
+    #[inline]
+    pub(crate) fn ext_mut(&mut self) -> &mut ServerExt {
+        &mut self.metrics.ext
+    }
+
     /// Resets the counters that `Stats` lacks.
     pub(crate) fn reset_ext_stats(&mut self) {
         self.ext_mut().stats = ExtStats::default();
@@ -132,11 +139,5 @@ impl Server {
             self.stats.peak_memory = used;
             self.ext_mut().peak_memory_time = self.now.unix().seconds();
         }
-    }
-
-    /// The current values of the directives that `config` lacks.
-    #[inline]
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.ext().settings
     }
 }

@@ -183,7 +183,7 @@ impl Memory {
     }
 
     /// Does the backlog of this account delay writers?
-    pub(crate) fn delays_for(&self, account: Account) -> bool {
+    pub(crate) fn is_delayed_by(&self, account: Account) -> bool {
         BACKLOGGED.iter().zip(&self.backlogs).any(|(of, backlog)| *of == account && backlog.delayed_since.is_some())
     }
 
@@ -217,7 +217,7 @@ impl Memory {
 impl Usage {
     /// The bytes of one account.
     #[inline]
-    pub(crate) fn bytes_of(&self, account: Account) -> usize {
+    pub fn bytes_of(&self, account: Account) -> usize {
         self.accounts[account as usize]
     }
 }
@@ -225,22 +225,22 @@ impl Usage {
 impl Budget {
     /// The size at which the owner of `account` must wait or spill to disk. It is the part of the budget that the other
     /// accounts leave, but at least the account's reserve.
-    pub(crate) fn limit_for(&self, account: Account) -> usize {
+    pub(crate) fn limit_of(&self, account: Account) -> usize {
         let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
         let share = self.share_of(account, self.bytes - self.slack_bytes);
         let reserve = self.reserve_of(account) + backlog;
         share.max(reserve)
     }
 
-    /// Like `limit_for`, for an owner that may use all of the process's free memory.
-    pub(crate) fn free_limit_for(&self, account: Account) -> usize {
+    /// Like `limit_of`, for an owner that may use all of the process's free memory.
+    pub(crate) fn free_limit_of(&self, account: Account) -> usize {
         let share = self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes));
-        share.max(self.limit_for(account))
+        share.max(self.limit_of(account))
     }
 
     /// Must the account's owner wait or spill?
     pub(crate) fn is_reached(&self, account: Account) -> bool {
-        self.usage.bytes_of(account) >= self.limit_for(account)
+        self.usage.bytes_of(account) >= self.limit_of(account)
     }
 
     /// Whether the owner of `account` must refuse work.

@@ -206,7 +206,7 @@ impl Task {
     /// Registers the snapshot, which is about to outlive its command.
     pub(crate) fn hold_snapshot(&mut self, keyspace: &mut Keyspace) {
         if let Some(source @ SlicedReply { snapshot: Some(snapshot), .. }) = &self.source {
-            let hold = self.hold.insert(Arc::new(keyspace.ledger().charge_to(Account::ClientOutput, 0)));
+            let hold = self.hold.insert(Arc::new(keyspace.ledger().charge(Account::ClientOutput, 0)));
             keyspace.garbage.retention.hold(snapshot.read().key(), source.snapshot_bytes(), hold);
         }
     }

@@ -59,7 +59,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, prefix: Prefix) -> CommandResult 
         let pinned = server.keyspace.pinned_databases().slot(prefix.db);
         let left: SlotSet = Slot::all().filter(|&slot| pinned.is_none_or(|only| only == slot)).collect();
         let bytes = size_of::<Rounds>() + prefix.bytes.len();
-        let _charge = server.keyspace.ledger().charge_to(Account::Queries, bytes);
+        let _charge = server.keyspace.ledger().charge(Account::Queries, bytes);
         Scope::Cluster(Box::new(Rounds { prefix, left, calls: None, stalled_at: None, deleted: 0, _charge }))
     } else {
         Scope::Standalone(Box::new(Sweep::new(&server.keyspace, prefix)?))

@@ -4,7 +4,6 @@ use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::dispatch::{backpressure, write_error};
-use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::client::messages::{BACKLOG_MIN, note_output_at, publish, send};
@@ -44,7 +43,7 @@ pub fn run(server: &mut Server) {
         let budget = server.memory_budget();
         let proxy = &mut server.proxy;
         let used = budget.usage.bytes_of(Account::Proxy);
-        let free_limit = budget.free_limit_for(Account::Proxy);
+        let free_limit = budget.free_limit_of(Account::Proxy);
         proxy.is_short_of_memory = budget.is_reached(Account::Proxy) || used > free_limit / SHORTAGE_DIVISOR;
         // Replies that cannot be requested again may use the process's free memory.
         let is_exhausted = used > free_limit && server.memory.pressure.is_near();

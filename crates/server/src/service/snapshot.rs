@@ -194,7 +194,7 @@ pub(super) fn start(
         processors: workers::cpu_list(config, purpose),
     };
     // The writer's buffers count toward the memory account of snapshots, starting at zero bytes.
-    let buffers = cx.keyspace.ledger().charge_to(Account::Snapshots, 0);
+    let buffers = cx.keyspace.ledger().charge(Account::Snapshots, 0);
     let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
     if let Err(error) = cx.host.spawn("snapshot", job) {
         cx.keyspace.discard_snapshot();

@@ -97,7 +97,7 @@ impl Sweep {
             source: None,
             targets: BTreeMap::new(),
             deleted: 0,
-            charge: keyspace.ledger().charge_to(Account::Queries, 0),
+            charge: keyspace.ledger().charge(Account::Queries, 0),
         })
     }
 

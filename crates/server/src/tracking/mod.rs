@@ -46,15 +46,6 @@ pub(crate) struct PrefixChanges {
     pub(crate) changed: BTreeMap<Vec<u8>, Change>,
 }
 
-/// A pending invalidation for the readers of a prefix.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Broadcast {
-    /// The subscribed clients.
-    pub readers: Vec<Reader>,
-    /// The changed keys, each with the client that changed it.
-    pub changed: Vec<(Vec<u8>, Option<Reader>)>,
-}
-
 /// The tracking table. It does not distinguish databases, because invalidation messages name none.
 #[derive(Debug)]
 pub struct Tracking {
@@ -236,7 +227,7 @@ impl Tracking {
     }
 
     /// Records a changed key for the next broadcast. `by` is the client that changed it, if any.
-    pub(crate) fn note_change_in(&mut self, db: DbIndex, key: &[u8], by: Option<Reader>) {
+    pub(crate) fn note_change(&mut self, db: DbIndex, key: &[u8], by: Option<Reader>) {
         let Tracking { prefixes, lengths, changed, .. } = self;
         for prefix in lengths.keys().filter_map(|&length| key.get(..length)) {
             let Some(known) = prefixes.get_mut(prefix) else { continue };
@@ -326,18 +317,22 @@ mod tests {
         tracking.add_prefix(b"", 1);
         tracking.add_prefix(b"a:", 2);
         tracking.add_prefix(b"b:", 2);
-        tracking.note_change(b"a:1", Some(9));
-        tracking.note_change(b"a:1", Some(2));
-        tracking.note_change(b"c", Some(2));
+        tracking.note_change(DbIndex(0), b"a:1", Some(9));
+        tracking.note_change(DbIndex(0), b"a:1", Some(2));
+        tracking.note_change(DbIndex(0), b"c", Some(2));
+        let summary = |changes: PrefixChanges| {
+            let authors: Vec<_> = changes.changed.into_iter().map(|(key, change)| (key, change.by)).collect();
+            (changes.readers, authors)
+        };
         let expected = [
-            Broadcast { readers: vec![1], changed: vec![(b"a:1".to_vec(), None), (b"c".to_vec(), Some(2))] },
-            Broadcast { readers: vec![2], changed: vec![(b"a:1".to_vec(), None)] },
+            (vec![1], vec![(b"a:1".to_vec(), None), (b"c".to_vec(), Some(2))]),
+            (vec![2], vec![(b"a:1".to_vec(), None)]),
         ];
-        assert_eq!(tracking.take_broadcasts(), expected);
-        assert!(tracking.take_broadcasts().is_empty());
+        assert_eq!(tracking.take_changes().into_iter().map(summary).collect::<Vec<_>>(), expected);
+        assert!(tracking.take_changes().is_empty());
         tracking.remove_prefix(b"a:", 2);
-        tracking.note_change(b"a:2", None);
-        assert_eq!(tracking.take_broadcasts().len(), 1);
+        tracking.note_change(DbIndex(0), b"a:2", None);
+        assert_eq!(tracking.take_changes().len(), 1);
         assert_eq!(tracking.counts(), (0, 0, 2));
     }
 }

@@ -1,8 +1,8 @@
 //! Writes invalidate tokens, stale copies and absent markers, even while the key is missing. Reads do not.
 
-use russet::commands::FAMILIES;
-use russet::server::CommandTable;
-use russet::spec::{Flags, KeyFlags};
+use russet_core::spec::{Flags, KeyFlags};
+use russet_node::commands::FAMILIES;
+use russet_server::server::CommandTable;
 
 use super::{MISS, expect, lease};
 use crate::hits::TABLE;

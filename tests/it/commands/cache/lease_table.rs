@@ -1,9 +1,9 @@
 //! Cases of the lease table that requests cannot produce on demand.
 
-use russet::base::hash::KeyOrder;
-use russet::base::slot::Slot;
-use russet::base::time::MonoTime;
-use russet::keyspace::{DbIndex, Keyspace};
+use russet_core::base::hash::KeyOrder;
+use russet_core::base::slot::Slot;
+use russet_core::base::time::MonoTime;
+use russet_data::keyspace::{DbIndex, Keyspace};
 
 const DB: DbIndex = DbIndex(0);
 const NOW: MonoTime = MonoTime(1);

@@ -1,6 +1,6 @@
 //! CACHE.PURGE on one server. `tests/sim/purge.rs` covers clusters.
 
-use russet::base::account::Account;
+use russet_core::base::account::Account;
 
 use super::{AOF, MISS, expect, info, lease, token_of};
 use crate::runner::{TestNode, check, check3};
@@ -165,11 +165,11 @@ fn a_turn_deletes_few_keys_in_constant_memory_even_after_the_client_has_left() {
     assert_eq!(node.ask("CLIENT KILL TYPE normal"), "(int) 1");
     for _ in 0..200 {
         let before = key_count(&node);
-        assert!(before == 0 || (1..4096).contains(&node.node.server.keyspace.ledger().bytes(Account::Queries)));
+        assert!(before == 0 || (1..4096).contains(&node.node.server.keyspace.ledger().bytes_of(Account::Queries)));
         node.turn();
         assert!(before - key_count(&node) < 300);
     }
-    assert_eq!((key_count(&node), node.node.server.keyspace.ledger().bytes(Account::Queries)), (0, 0));
+    assert_eq!((key_count(&node), node.node.server.keyspace.ledger().bytes_of(Account::Queries)), (0, 0));
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use russet::base::account::Account;
-use russet::base::rng::Rng;
-use russet::storage::alloc;
+use russet_core::base::account::Account;
+use russet_core::base::rng::Rng;
+use russet_core::storage::alloc;
 use russet_data::internal::cache_stats::{Figure, Figures, Report};
 use russet_server::internal::cache_stats::parse;
 
@@ -61,7 +61,7 @@ fn limit_to_current_data(node: &mut TestNode) {
 }
 
 fn own_memory(node: &TestNode) -> usize {
-    node.node.server.keyspace.ledger().bytes(Account::CommandLog)
+    node.node.server.keyspace.ledger().bytes_of(Account::CacheStats)
 }
 
 #[track_caller]

@@ -1,7 +1,7 @@
 //! Input past a limit is refused and changes nothing. Memory follows the size of the change.
 
-use russet::storage::alloc;
-use russet::types::json::{Budget, Error};
+use russet_core::storage::alloc;
+use russet_core::types::json::{Budget, Error};
 
 use super::{call, joined, node_with};
 

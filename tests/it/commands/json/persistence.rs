@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::persistence::rdb::encode::{self, Compression};
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_data::persistence::rdb::encode::{self, Compression};
 
 use crate::runner::TestNode;
 

@@ -68,8 +68,9 @@ fn files_carry_the_features_and_return_to_the_old_version_without_them() {
             node.ask(request);
         }
         (0..20).for_each(|_| node.advance_ms(50));
-        let signature =
-            |node: &TestNode| russet::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).unwrap()[..9].to_vec();
+        let signature = |node: &TestNode| {
+            russet_core::base::disk::read_all(&node.host.disk, "dump.rdb".as_ref()).unwrap()[..9].to_vec()
+        };
         for reload in ["DEBUG LOADAOF", "DEBUG RELOAD"] {
             assert_eq!(node.ask(reload), "OK");
             run(&mut node, "> BLESS GET s\n[NO-EVICT]\n> STTL s MEMBERS 3 a 1 b\n[(int) 49 (int) 49 (int) -1]");

@@ -1,4 +1,4 @@
-use russet::base::disk::MemoryDisk;
+use russet_core::base::disk::MemoryDisk;
 
 use crate::runner::{TestNode, encode, run};
 
@@ -94,7 +94,7 @@ fn an_unknown_version_is_tried_only_on_request_and_propagated_in_an_old_one() {
     assert_eq!(restore(&mut node, 18), "OK");
     assert!(restore(&mut strict, 18).starts_with("(error) ERR DUMP payload version"));
     assert_eq!(restore(&mut strict, 17), "OK");
-    let aof =
-        russet::base::disk::read_all(&strict.host.disk, "appendonlydir/appendonly.aof.1.incr.aof".as_ref()).unwrap();
+    let aof = russet_core::base::disk::read_all(&strict.host.disk, "appendonlydir/appendonly.aof.1.incr.aof".as_ref())
+        .unwrap();
     assert!(aof.windows(5).any(|bytes| bytes == b"\0\x01v\x0a\0"));
 }

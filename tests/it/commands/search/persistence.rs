@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use russet::base::disk::MemoryDisk;
+use russet_core::base::disk::MemoryDisk;
 
 use crate::runner::{TestNode, encode};
 

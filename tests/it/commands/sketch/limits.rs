@@ -1,8 +1,8 @@
 //! Limits on memory and time, and permissions.
 
-use russet::commands::sketch::{bloom, count_min, cuckoo, tdigest, topk};
-use russet::spec::Flags;
-use russet::storage::alloc;
+use russet_core::spec::Flags;
+use russet_core::storage::alloc;
+use russet_node::commands::sketch::{bloom, count_min, cuckoo, tdigest, topk};
 
 use crate::runner::{TestNode, check, run};
 

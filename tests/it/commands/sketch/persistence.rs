@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
-use russet::persistence::rdb::reader::Reader;
-use russet::storage::alloc;
+use russet_core::base::disk::{MemoryDisk, read_all};
+use russet_core::storage::alloc;
+use russet_data::persistence::rdb::reader::Reader;
 
 use crate::runner::{TestNode, run};
 

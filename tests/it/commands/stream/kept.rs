@@ -1,6 +1,6 @@
 //! Streams that go through payloads, files and repeated commands come back as they were, with all that is told of them.
 
-use russet::base::disk::MemoryDisk;
+use russet_core::base::disk::MemoryDisk;
 
 use crate::runner::{TestNode, encode, run};
 
@@ -130,7 +130,7 @@ fn payloads_of_old_versions_are_read() {
         \x3E\xF7\x83\x43\x7A\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x09\x00";
     let mut node = TestNode::new(&[]);
     let mut payload = REDIS_5.to_vec();
-    payload.extend(russet::base::crc::crc64(0, REDIS_5).to_le_bytes());
+    payload.extend(russet_core::base::crc::crc64(0, REDIS_5).to_le_bytes());
     let restore = ["RESTORE", "s", "0"].map(|word| word.as_bytes().to_vec());
     node.send("a", &encode(&[restore.to_vec(), vec![payload]].concat()));
     assert_eq!(node.read("a").as_deref(), Some("OK"));

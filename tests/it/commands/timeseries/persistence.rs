@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use russet::base::disk::{MemoryDisk, read_all};
+use russet_core::base::disk::{MemoryDisk, read_all};
 
 use crate::runner::TestNode;
 

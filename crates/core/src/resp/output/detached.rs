@@ -42,7 +42,7 @@ struct Buffer {
 
 impl Buffer {
     fn new(ledger: &Ledger, bytes: Vec<u8>) -> Buffer {
-        Buffer { _charge: ledger.charge_to(Account::ClientOutput, alloc::good_size(bytes.capacity())), bytes }
+        Buffer { _charge: ledger.charge(Account::ClientOutput, alloc::good_size(bytes.capacity())), bytes }
     }
 }
 

@@ -99,7 +99,7 @@ mod tests {
         let keys = if cfg!(miri) { 200 } else { 40_000u64 * scale };
         for n in 0..keys {
             let (key, value) = (n.to_be_bytes(), vec![n as u8; [100, 300, 900][n as usize % 3]]);
-            table.insert_new(table.hash(&key), &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
+            table.insert(table.hash(&key), &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
         }
         let mut left = Vec::new();
         for n in 0..keys {

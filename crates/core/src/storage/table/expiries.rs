@@ -294,7 +294,7 @@ mod tests {
     fn set(table: &mut Table, key: &[u8], expire: Option<i64>) {
         let hash = table.hash(key);
         if table.set_expire(hash, key, expire).is_none() {
-            table.insert_new(hash, key, NewValue::Int(1), Type::String, expire, 0);
+            table.insert(hash, key, NewValue::Int(1), Type::String, expire, 0);
         }
     }
 

@@ -118,7 +118,7 @@ mod tests {
 
     fn add(table: &mut Table, key: &str) {
         let hash = table.hash(key.as_bytes());
-        table.insert_new(hash, key.as_bytes(), NewValue::Int(1), Type::String, None, 0);
+        table.insert(hash, key.as_bytes(), NewValue::Int(1), Type::String, None, 0);
     }
 
     #[test]

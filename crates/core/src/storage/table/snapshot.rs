@@ -208,7 +208,7 @@ mod tests {
                     entry.set_int(number);
                     model.insert(key, number);
                 } else {
-                    table.insert_new(hash, &key, NewValue::Int(number), Type::String, None, 0);
+                    table.insert(hash, &key, NewValue::Int(number), Type::String, None, 0);
                     model.insert(key, number);
                 }
                 taken
@@ -255,7 +255,7 @@ mod tests {
         let add = |table: &mut Table, n: u64, fill: u8| {
             let (key, value) = (format!("key:{n}").into_bytes(), vec![fill; LEN]);
             let hash = table.hash(&key);
-            table.insert_new(hash, &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
+            table.insert(hash, &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
         };
         (0..keys).for_each(|n| add(&mut table, n, 1));
         table.begin_snapshot();

@@ -26,7 +26,7 @@ fn number_of(entry: EntryRef<'_>) -> i64 {
 
 fn add(table: &mut Table, key: &[u8], number: i64) {
     let hash = table.hash(key);
-    table.insert_new(hash, key, NewValue::Int(number), Type::String, None, 0);
+    table.insert(hash, key, NewValue::Int(number), Type::String, None, 0);
 }
 
 #[test]

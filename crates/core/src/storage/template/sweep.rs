@@ -1,4 +1,4 @@
-//! Frees unused templates. Only the `russet` program does this. A program that uses the library keeps them all.
+//! Frees unused templates.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
@@ -35,13 +35,12 @@ pub unsafe fn free_unused_templates() {
 mod tests {
     use super::super::{HeldTemplate, Shape, Template};
     use super::*;
-    use crate::released;
     use crate::storage::{Encoding, NewValue, OwnedEntry, Type};
 
     fn entry_with_field(name: &[u8]) -> OwnedEntry {
         let template = HeldTemplate::share([name].into_iter()).unwrap();
         let value = template.number().to_le_bytes();
-        OwnedEntry::create(b"key", NewValue::Bytes(Encoding::Template, &value), Type::Hash, None, 0)
+        OwnedEntry::new(b"key", NewValue::Bytes(Encoding::Template, &value), Type::Hash, None, 0)
     }
 
     fn survives_sweep(name: &[u8]) -> bool {
@@ -68,14 +67,5 @@ mod tests {
                 });
             }
         });
-    }
-
-    #[test]
-    fn the_released_view_of_a_hash_pins_its_template() {
-        let entry = entry_with_field(b"pinned");
-        let Some(released::HashRef::Template(template, _)) = released::HashRef::of(entry.read()) else { panic!() };
-        drop(entry);
-        assert!(survives_sweep(b"pinned"));
-        assert_eq!(template.name(0), Some(&b"pinned"[..]));
     }
 }

@@ -8,7 +8,7 @@
 //! ```
 
 use crate::base::murmur::{murmur32, murmur64a};
-use crate::released::Type;
+use crate::storage::Type;
 use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::mover::Mover;
 use crate::storage::paged::PagedBytes;

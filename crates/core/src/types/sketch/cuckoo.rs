@@ -9,7 +9,7 @@
 use smallvec::SmallVec;
 
 use crate::base::murmur::murmur64a;
-use crate::released::Type;
+use crate::storage::Type;
 use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::mover::Mover;
 use crate::storage::paged::{PagedBytes, is_zero};

@@ -10,7 +10,7 @@ pub mod cuckoo;
 pub mod tdigest;
 pub mod topk;
 
-use crate::released::Type;
+use crate::storage::Type;
 use crate::storage::address_space;
 use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
 use crate::storage::mover::{Mover, NodePlace};

@@ -10,7 +10,7 @@
 
 use std::sync::OnceLock;
 
-use crate::released::Type;
+use crate::storage::Type;
 use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::mover::Mover;
 

@@ -17,14 +17,14 @@ fn adaptive(order: KeyOrder) -> Keyspace {
 }
 
 fn write(keyspace: &mut Keyspace, db: DbIndex, key: u64, bytes: usize) {
-    keyspace.db(db).set_key(
+    keyspace.db(db).set_value(
         &key.to_le_bytes(),
         Type::String,
         NewValue::Bytes(Encoding::Inline, &vec![b'x'; bytes]),
         KeepTtl::Clear,
     );
     while keyspace.db(DB).len() as u64 > KEYS {
-        assert!(keyspace.evict_key(POLICY));
+        assert!(keyspace.evict_one(POLICY));
     }
 }
 
@@ -81,7 +81,7 @@ fn keys_age_while_nothing_is_inserted() {
     keyspace.now.0 += TICK_MS as i64;
     maintain_adaptive(keyspace);
     assert!((0..500).all(|key| read(keyspace, key)));
-    assert!((0..500).all(|_| keyspace.evict_key(POLICY)));
+    assert!((0..500).all(|_| keyspace.evict_one(POLICY)));
     assert!(survivors(keyspace, 0..500) > 495);
 }
 
@@ -106,7 +106,7 @@ fn ghosts_follow_the_number_of_keys() {
     let empty = bytes(keyspace);
     (0..10_000).for_each(|key| write(keyspace, DbIndex(1), key, 10));
     assert!((40_000..44_000).contains(&(bytes(keyspace) - empty)));
-    assert!((0..10_000).all(|_| keyspace.evict_key(POLICY)) && !keyspace.evict_key(POLICY));
+    assert!((0..10_000).all(|_| keyspace.evict_one(POLICY)) && !keyspace.evict_one(POLICY));
     assert_eq!(bytes(keyspace), empty);
     (0..1000).for_each(|key| write(keyspace, DB, key, 10));
     keyspace.flush(None, false);

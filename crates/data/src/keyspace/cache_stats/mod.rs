@@ -177,7 +177,7 @@ impl CacheStats {
             second: 0,
             since_second: 0,
             rng,
-            charge: ledger.charge_to(Account::CacheStats, 0),
+            charge: ledger.charge(Account::CacheStats, 0),
         }
     }
 

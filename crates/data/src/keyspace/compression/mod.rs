@@ -295,12 +295,7 @@ impl Keyspace {
             && !items.is_empty()
         {
             let bytes = items.capacity() * size_of::<Item>() + items.iter().map(Item::memory_bytes).sum::<usize>();
-            worker.send(Batch {
-                codec,
-                items,
-                plain_bytes,
-                charge: state.ledger.charge_to(Account::Compression, bytes),
-            });
+            worker.send(Batch { codec, items, plain_bytes, charge: state.ledger.charge(Account::Compression, bytes) });
         }
         true
     }

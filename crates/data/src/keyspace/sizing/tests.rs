@@ -45,11 +45,11 @@ fn replay(setup: Setup, factor: f64, ttl_ms: i64, sizing: &mut Sizing) -> f64 {
         sizing.read(id, found.map(|expire_at| Item { expire_at, ..ITEM }), now, &keyspace.stats);
         if found.is_none() {
             let at = now.0 + ttl_ms;
-            keyspace.db(DbIndex(0)).set_key(&id.to_le_bytes(), Type::String, NewValue::Int(1), KeepTtl::At(at));
+            keyspace.db(DbIndex(0)).set_value(&id.to_le_bytes(), Type::String, NewValue::Int(1), KeepTtl::At(at));
             sizing.write(id, Item { expire_at: Some(at), ..ITEM }, now);
         }
         while (keyspace.total_keys() * BYTES) as f64 > setup.limit_bytes as f64 * factor {
-            assert!(keyspace.evict_key(setup.eviction.unwrap()));
+            assert!(keyspace.evict_one(setup.eviction.unwrap()));
         }
     }
     keyspace.stats.keyspace_hits as f64 / 10_000.0

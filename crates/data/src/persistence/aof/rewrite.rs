@@ -534,8 +534,9 @@ impl PieceSink for CommandSink {
     }
 
     /// Whether the entire serialization of a value of this type is built in memory, as the payload of RESTORE.
-    fn serializes_whole(&self, type_: russet_core::released::Type) -> bool {
-        matches!(type_.into(), Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
+    fn serializes_whole(&self, type_: Type) -> bool {
+        use Type::{CountMin, Json, Suggestions, TDigest, TimeSeries, TopK, VectorSet};
+        matches!(type_, VectorSet | CountMin | TopK | TDigest | Json | TimeSeries | Suggestions)
     }
 
     /// Writes one batch of the snapshot's keys, and calls `after_key` after each key.

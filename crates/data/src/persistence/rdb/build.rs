@@ -115,7 +115,7 @@ pub struct Head<'a> {
 
 impl Head<'_> {
     fn entry(self, type_: Type, value: NewValue<'_>) -> OwnedEntry {
-        OwnedEntry::create(self.key, value, type_, self.expire, self.lru)
+        OwnedEntry::new(self.key, value, type_, self.expire, self.lru)
     }
 }
 
@@ -167,7 +167,7 @@ pub struct Building<'l> {
 impl<'l> Building<'l> {
     /// Starts a collection of this type with about `count` elements. `first` is one of them, and helps to choose the
     /// encoding.
-    pub(crate) fn start(
+    pub(crate) fn new(
         limits: &'l BuildLimits,
         head: Head<'_>,
         type_: Type,
@@ -336,7 +336,7 @@ impl<'l> BuildingZset<'l> {
     /// A sorted set that will have `count` members.
     pub(super) fn new(limits: &'l BuildLimits, head: Head<'_>, count: usize) -> BuildingZset<'l> {
         let run = (count > limits.zset.entries).then(|| ZsetBuilder::new(limits.seed));
-        BuildingZset { building: Building::start(limits, head, Type::Zset, count, b""), run }
+        BuildingZset { building: Building::new(limits, head, Type::Zset, count, b""), run }
     }
 
     /// Adds a member. A duplicate may be reported by a later call, or by `finish`.

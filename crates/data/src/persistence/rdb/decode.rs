@@ -413,7 +413,7 @@ impl Decoder {
         mut read: impl FnMut(&mut Reader<'_>, &mut Building<'_>, &mut Vec<u8>) -> Result<(), BadFormat>,
         reader: &mut Reader<'_>,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
-        let mut building = Building::start(&self.limits, head, Type::List, parts, b"");
+        let mut building = Building::new(&self.limits, head, Type::List, parts, b"");
         for _ in 0..parts {
             read(reader, &mut building, &mut self.blob)?;
         }
@@ -425,7 +425,7 @@ impl Decoder {
     /// Builds a set from `self.elements`. None if there are no elements.
     fn set(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let Some(first) = self.elements.iter().next() else { return Ok(None) };
-        let mut building = Building::start(&self.limits, head, Type::Set, self.elements.len(), first);
+        let mut building = Building::new(&self.limits, head, Type::Set, self.elements.len(), first);
         for member in self.elements.iter() {
             building.member(member).map_err(|Duplicate| reader.bad("duplicate set member"))?;
         }
@@ -436,7 +436,7 @@ impl Decoder {
     /// with the header's earliest one.
     fn set_of_pairs(&self, reader: &Reader<'_>, head: Head<'_>, soonest: i64) -> Result<Option<OwnedEntry>, BadFormat> {
         let Some(first) = self.elements.iter().next() else { return Ok(None) };
-        let mut building = Building::start(&self.limits, head, Type::Set, self.elements.len() / 2, first);
+        let mut building = Building::new(&self.limits, head, Type::Set, self.elements.len() / 2, first);
         let mut all = self.elements.iter();
         let mut earliest = None;
         while let Some(member) = all.next() {
@@ -466,7 +466,7 @@ impl Decoder {
             self.blob.clear();
             reader.string_to(&mut self.blob)?;
             let building =
-                building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Set, count, &self.blob));
+                building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Set, count, &self.blob));
             let len = self.blob.len();
             with_large_entry(&mut self.blob, len, |member, _| building.expiring_member(member, expire))
                 .map_err(|Duplicate| reader.bad("duplicate set member"))?;
@@ -492,7 +492,7 @@ impl Decoder {
         if let Some(made) = build::small_zset(&self.limits, head, &members, &self.scores) {
             return made.map(Some).map_err(twice);
         }
-        let mut building = Building::start(&self.limits, head, Type::Zset, members.len(), b"");
+        let mut building = Building::new(&self.limits, head, Type::Zset, members.len(), b"");
         for (member, &score) in members.iter().zip(&self.scores) {
             building.scored(member, score).map_err(twice)?;
         }
@@ -536,7 +536,7 @@ impl Decoder {
         if let Some(made) = build::small_hash(&self.limits, head, &self.elements, &mut self.blob) {
             return made.map(Some).map_err(twice);
         }
-        let mut building = Building::start(&self.limits, head, Type::Hash, self.elements.len() / 2, b"");
+        let mut building = Building::new(&self.limits, head, Type::Hash, self.elements.len() / 2, b"");
         let mut all = self.elements.iter();
         while let (Some(name), Some(value)) = (all.next(), all.next()) {
             building.field(name, value, None).map_err(twice)?;
@@ -557,7 +557,7 @@ impl Decoder {
             }
             let expire = (at > 0).then_some(at);
             let count = self.elements.len() / 3;
-            let building = building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
+            let building = building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Hash, count, b""));
             let added = building.field(name, value, expire);
             added.map_err(|Duplicate| reader.bad("Hash listpack with dup elements"))?;
         }
@@ -574,7 +574,7 @@ impl Decoder {
         let mut building: Option<Building<'_>> = None;
         for _ in 0..count {
             let (name_len, expire) = read_field(reader, &mut self.blob, form)?;
-            let building = building.get_or_insert_with(|| Building::start(&self.limits, head, Type::Hash, count, b""));
+            let building = building.get_or_insert_with(|| Building::new(&self.limits, head, Type::Hash, count, b""));
             let added = with_large_entry(&mut self.blob, name_len, |name, value| building.field(name, value, expire));
             added.map_err(|Duplicate| reader.bad("duplicate hash field"))?;
         }

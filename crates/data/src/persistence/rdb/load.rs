@@ -629,7 +629,7 @@ impl<'a> RdbLoader<'a> {
         }
         self.doing = Doing::ReadValue;
         if kind == code::MODULE_2
-            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::by_rdb_id(*id).is_none())
+            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::find(*id).is_none())
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }

@@ -15,7 +15,6 @@ pub mod load;
 pub mod module;
 pub mod reader;
 pub(crate) mod redis_8_12;
-pub(crate) mod released;
 mod roaring;
 pub mod save;
 mod skip;

@@ -45,14 +45,14 @@ pub(super) fn write_snapshot(
 
 /// The ID of the type, with the oldest encoding version that can hold the value.
 fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
-    ModuleType::for_type(type_).expect("a module type").rdb_id
+    ModuleType::of(type_).expect("a module type").rdb_id
         + u64::from(russet_core::internal::has_sized_cells(value) || russet_core::internal::is_newer_series(value))
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.
 pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
     let id = Reader::of_bytes(payload.strip_prefix(&[code::MODULE_2])?).peek_wide_number()?;
-    ModuleType::by_rdb_id(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
+    ModuleType::find(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
 }
 
 /// Reads a module value.
@@ -62,7 +62,7 @@ pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
 pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Type, Box<dyn ModuleValue>), BadFormat> {
     let id = reader.number()?;
     let (type_, module_type) =
-        ModuleType::by_rdb_id(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
+        ModuleType::find(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
     let mut fields = TaggedReader { reader, bytes_left: limits.paged_bytes_max };
     let value = (module_type.load)(&mut fields, module::version_of(id), limits.salt())
         .and_then(|value| fields.expect(END).map(|()| value));

@@ -321,7 +321,7 @@ impl RdbWriter {
             return false;
         }
         let mut piece = piece.take();
-        let mut charge = ledger.charge_to(Account::Snapshots, 0);
+        let mut charge = ledger.charge(Account::Snapshots, 0);
         self.pending.push_back(workers.submit(move || {
             // The compressor's buffers are about as large as the output.
             charge.add(2 * bytes);

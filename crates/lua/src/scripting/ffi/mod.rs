@@ -14,7 +14,6 @@ pub(super) mod lua_msgpack_pack;
 pub(super) mod lua_sandbox;
 pub mod lua_tables;
 pub mod machine;
-pub(crate) mod released;
 
 // Compiled by russet-native. The whole archive is linked because mlua, which calls it, follows this crate on the
 // linker's command line.

@@ -189,7 +189,7 @@ fn write<R>(
             let mut new = Array::new(array::slice_size(cx.config));
             let written = write(&mut new, limits)?;
             cx.db.keyspace().has_arrays = true;
-            cx.db.add_key(key, Type::Array, array::new_value(new), None);
+            cx.db.add(key, Type::Array, array::new_value(new), None);
             written
         }
     };

@@ -9,7 +9,6 @@ mod throttle;
 mod write;
 
 use crate::keyspace::{DbIndex, KeepTtl, Keyspace, Notify};
-use crate::prelude::*;
 use crate::server::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
@@ -36,7 +35,7 @@ fn store(
     expire_at: Option<i64>,
 ) {
     let mut db = keyspace.db(index);
-    db.set_key(key, Type::String, value, expire_at.map_or(KeepTtl::Clear, KeepTtl::At));
+    db.set_value(key, Type::String, value, expire_at.map_or(KeepTtl::Clear, KeepTtl::At));
     db.modified(key);
     db.notify(Notify::STRING, "set", key);
     let Some(at) = expire_at else { return propagation.instead(index, &[b"SET", key, text]) };

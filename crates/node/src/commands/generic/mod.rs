@@ -430,10 +430,10 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let ttl = expire.map_or(KeepTtl::Clear, KeepTtl::At);
     match copied {
-        Copied::Int(number) => other.set_key(to, type_, NewValue::Int(number), ttl),
-        Copied::Bytes(encoding, bytes) => other.set_key(to, type_, NewValue::Bytes(encoding, &bytes), ttl),
-        Copied::Compressed(value) => other.set_key(to, type_, NewValue::Compressed(value.read()), ttl),
-        Copied::Object(encoding, object) => other.set_key(to, type_, NewValue::Object(encoding, object), ttl),
+        Copied::Int(number) => other.set_value(to, type_, NewValue::Int(number), ttl),
+        Copied::Bytes(encoding, bytes) => other.set_value(to, type_, NewValue::Bytes(encoding, &bytes), ttl),
+        Copied::Compressed(value) => other.set_value(to, type_, NewValue::Compressed(value.read()), ttl),
+        Copied::Object(encoding, object) => other.set_value(to, type_, NewValue::Object(encoding, object), ttl),
     }
     if is_raw && let Some(mut entry) = other.lookup_write(to) {
         entry.set_raw(true);

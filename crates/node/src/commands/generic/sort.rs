@@ -354,11 +354,11 @@ fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Cow<'
         let limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
         let lru = lru::initial(&cx.db.keyspace().policy, cx.now);
         let head = Head { key: destination, expire: None, lru };
-        let mut list = Building::start(&limits, head, Type::List, count, b"");
+        let mut list = Building::new(&limits, head, Type::List, count, b"");
         for element in &results {
             list.push(element.as_deref().unwrap_or_default());
         }
-        list.finish().into_value(|value| cx.db.set_key(destination, Type::List, value, KeepTtl::Clear));
+        list.finish().into_value(|value| cx.db.set_value(destination, Type::List, value, KeepTtl::Clear));
         cx.db.modified_times(destination, count as u64);
         cx.db.notify(Notify::LIST, "sortstore", destination);
     }

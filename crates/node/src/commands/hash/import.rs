@@ -136,7 +136,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let seed = db.keyspace().hash_seed();
     let pairs = fieldset.pairs(values);
-    hash::with_value(pairs.clone(), limits, seed, |value| db.set_key(key, Type::Hash, value, KeepTtl::Clear));
+    hash::with_value(pairs.clone(), limits, seed, |value| db.set_value(key, Type::Hash, value, KeepTtl::Clear));
     if templates.is_enabled() {
         // With a long value, the hash has no template yet.
         db.change_hash(key, |entry| templates.convert(entry, seed));

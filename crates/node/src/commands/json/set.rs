@@ -238,7 +238,7 @@ fn write(
     let key = cx.argv[1];
     let mut path = Path::parse(cx.argv[2])?;
     let mut budget = budget(cx);
-    if cx.settings().json_auto_create_deep_paths && write == Write::Replace && condition != Condition::IfPresent {
+    if cx.config.json_auto_create_deep_paths && write == Write::Replace && condition != Condition::IfPresent {
         let root = cx.db.view(key).and_then(crate::types::json::read).map(Document::value);
         if path.create_parents(root, &mut value)? {
             // The resulting document is propagated, because a replica or a later start may lack the directive.
@@ -271,7 +271,7 @@ fn write(
 /// Replaces or creates the document of a key that has no other type. The key keeps its expiry time.
 fn store(db: &mut Db<'_>, key: &[u8], mut document: Document) {
     let Some(mut entry) = db.lookup_write(key) else {
-        db.add_key(key, Type::Json, module::new_value(Box::new(document)), None);
+        db.add(key, Type::Json, module::new_value(Box::new(document)), None);
         return;
     };
     std::mem::swap(module::write(&mut entry).expect("a JSON key"), &mut document);

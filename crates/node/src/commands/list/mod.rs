@@ -352,7 +352,7 @@ fn push(cx: &mut DataContext<'_>, end: End, create: bool) -> CommandResult {
     let depth = cx.config.list_compress_depth as usize;
     let len = match write(&mut cx.db, key)? {
         Some(mut entry) => push_all(&mut entry, end, values, limits, depth),
-        None if create => push_all(&mut cx.db.add_key(key, Type::List, list::EMPTY, None), end, values, limits, depth),
+        None if create => push_all(&mut cx.db.add(key, Type::List, list::EMPTY, None), end, values, limits, depth),
         None => {
             cx.reply.int(0);
             return Ok(Outcome::Done);

@@ -213,7 +213,7 @@ fn first_list<'k>(cx: &mut DataContext<'_>, keys: &[&'k [u8]]) -> Result<Option<
 pub(super) fn wait_for(keys: &[&[u8]], timeout_ms: u64) -> CommandResult {
     Ok(Outcome::Block(Box::new(Block {
         keys: keys.iter().map(|key| key.to_vec()).collect(),
-        wanted: Some(Type::List.into()),
+        wanted: Some(Type::List),
         timeout_ms,
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: false,

@@ -231,13 +231,9 @@ fn transfer(
     }
     match write(&mut cx.db, route.destination)? {
         Some(mut entry) => push_all(&mut entry, route.to, &moved, limits, depth),
-        None => push_all(
-            &mut cx.db.add_key(route.destination, Type::List, list::EMPTY, None),
-            route.to,
-            &moved,
-            limits,
-            depth,
-        ),
+        None => {
+            push_all(&mut cx.db.add(route.destination, Type::List, list::EMPTY, None), route.to, &moved, limits, depth)
+        }
     };
     cx.db.ready(route.destination);
     cx.db.modified_times(route.source, count as u64);

@@ -49,7 +49,7 @@ fn command(cx: &mut ServerContext<'_>) -> CommandResult {
             write_info(&mut reply, &cx.server.commands, id);
         }
         let bytes = out.to_vec();
-        let charge = cx.server.keyspace.ledger().charge_to(Account::Connections, bytes.capacity());
+        let charge = cx.server.keyspace.ledger().charge(Account::Connections, bytes.capacity());
         (Shared::new(bytes), charge)
     });
     cx.reply.raw_shared(&bytes);

@@ -9,7 +9,6 @@ use crate::config::rewrite::Extent;
 use crate::dispatch::script_libraries;
 use crate::keyspace::load::OnExisting;
 use crate::keyspace::{DbIndex, KeepTtl};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::{float, integer};
 use crate::server::scripting::Freeing;
@@ -410,7 +409,7 @@ fn populate(cx: &mut ServerContext<'_>, count: &[u8], rest: &[&[u8]]) -> Result<
         if let Some(size) = size {
             value.resize(size as usize, 0);
         }
-        db.set_key(&key, Type::String, string::new_value(&value, None), KeepTtl::Clear);
+        db.set_value(&key, Type::String, string::new_value(&value, None), KeepTtl::Clear);
         db.keyspace().events.touched(index, &key);
     }
     cx.reply.ok();

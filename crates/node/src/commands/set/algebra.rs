@@ -325,7 +325,7 @@ fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'stati
     let count = result.view().len();
     let expiries = expiries_of(operation, &sets, result.view());
     if count > 0 {
-        result.store(|value| cx.db.set_key(destination, Type::Set, value, KeepTtl::Clear));
+        result.store(|value| cx.db.set_value(destination, Type::Set, value, KeepTtl::Clear));
         if !expiries.is_empty() {
             expire::set_expiries(cx, destination, expiries.into_iter());
         }

@@ -322,7 +322,7 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
         return Ok(fill(&mut entry));
     }
     let value = russet_core::internal::new_set_for(members, limits, seed);
-    let mut entry = cx.db.add_key(key, Type::Set, value, None);
+    let mut entry = cx.db.add(key, Type::Set, value, None);
     let added = fill(&mut entry);
     if added < members.len() as u64 {
         russet_core::internal::shrink_set(&mut entry);

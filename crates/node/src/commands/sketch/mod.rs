@@ -64,7 +64,7 @@ impl MemoryLimit {
     #[inline]
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
         let is_repeated = cx.is_repeated();
-        let evicts = cx.settings().maxmemory_policy(cx.config) != MaxmemoryPolicy::NoEviction;
+        let evicts = cx.config.maxmemory_policy != MaxmemoryPolicy::NoEviction;
         let keyspace = cx.db.keyspace();
         MemoryLimit {
             system_memory: if is_repeated { keyspace.system_memory } else { keyspace.process_limit },
@@ -112,7 +112,7 @@ fn update<T: Sketch, R>(
 
 /// Adds the command's key, which does not exist.
 fn create<T: Sketch>(cx: &mut DataContext<'_>, value: T) {
-    cx.db.add_key(cx.argv[1], T::TYPE.into(), sketch::new_value(value), None);
+    cx.db.add(cx.argv[1], T::TYPE.into(), sketch::new_value(value), None);
     cx.db.modified(cx.argv[1]);
 }
 

@@ -5,7 +5,6 @@ use smallvec::SmallVec;
 use crate::base::number::{parse_f64, parse_i64};
 use crate::commands::elements::reply_double;
 use crate::keyspace::{Db, KeepTtl};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
@@ -180,7 +179,7 @@ fn tdigest_merge(cx: &mut DataContext<'_>) -> CommandResult {
         merged.absorb(source).map_err(|_| error(OVERFLOW))?;
     }
     // As in RedisBloom, the destination is replaced and loses its expiry.
-    cx.db.set_key(key, Type::TDigest, sketch::new_value(merged), KeepTtl::Clear);
+    cx.db.set_value(key, Type::TDigest, sketch::new_value(merged), KeepTtl::Clear);
     cx.db.modified(key);
     reply_ok(cx)
 }

@@ -294,7 +294,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     let is_new_stream = write_entry(&mut cx.db, key)?.is_none();
     if is_new_stream {
         let stream = new_stream(cx);
-        cx.db.add_key(key, Type::Stream, stream::new_value(stream), None);
+        cx.db.add(key, Type::Stream, stream::new_value(stream), None);
     } else if idempotency_key.is_some() && !is_repeated {
         propagate_settings_before_first_record(cx, key);
     }

@@ -206,7 +206,7 @@ fn xgroup_create(cx: &mut DataContext<'_>) -> CommandResult {
         Some((_, false)) => {}
         None => {
             let stream = new_stream(cx);
-            cx.db.add_key(key, Type::Stream, stream::new_value(stream), None);
+            cx.db.add(key, Type::Stream, stream::new_value(stream), None);
         }
     }
     change(&mut cx.db, key, |stream| {

@@ -269,7 +269,7 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
     };
     Ok(Outcome::Block(Box::new(Block {
         keys: options.keys.iter().map(|key| key.to_vec()).collect(),
-        wanted: Some(Type::Stream.into()),
+        wanted: Some(Type::Stream),
         timeout_ms,
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: options.group.is_some(),

@@ -291,7 +291,7 @@ fn append(cx: &mut DataContext<'_>) -> CommandResult {
     let len = match old_len {
         None => {
             let value = types::string::new_value(more, cx.big_arg(2));
-            cx.db.add_key(key, Type::String, value, None);
+            cx.db.add(key, Type::String, value, None);
             more.len()
         }
         Some(old_len) => {
@@ -322,7 +322,7 @@ fn setrange(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let end = grown_len(cx, offset, part.len())?;
     if old_len.is_none() {
-        cx.db.add_key(key, Type::String, new_bytes(&[]), None);
+        cx.db.add(key, Type::String, new_bytes(&[]), None);
     }
     if let Some(mut entry) = cx.db.lookup_write(key) {
         change_ranges(&mut entry, end, once(offset..end), |bytes| bytes[offset..end].copy_from_slice(part));

@@ -176,7 +176,7 @@ fn add_integer(cx: &mut DataContext<'_>, by: i64) -> CommandResult {
     let key = cx.argv[1];
     let new = match string_mut(cx.db.lookup_write(key))? {
         None => {
-            cx.db.add_key(key, Type::String, NewValue::Int(by), None);
+            cx.db.add(key, Type::String, NewValue::Int(by), None);
             by
         }
         Some(mut entry) => {
@@ -227,7 +227,7 @@ fn put_text(cx: &mut DataContext<'_>, key: &[u8], text: &[u8]) {
             entry.replace_value(Type::String, value);
         }
         None => {
-            cx.db.add_key(key, Type::String, value, None);
+            cx.db.add(key, Type::String, value, None);
         }
     }
 }
@@ -433,7 +433,7 @@ fn finish_increx(
         Number::Int(number) => {
             match cx.db.lookup_write(key) {
                 Some(mut entry) => put_integer(&mut entry, *number),
-                None => cx.db.set_key(key, Type::String, NewValue::Int(*number), KeepTtl::Clear),
+                None => cx.db.set_value(key, Type::String, NewValue::Int(*number), KeepTtl::Clear),
             }
             (digits.format(*number), "incrby")
         }

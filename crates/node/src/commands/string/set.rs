@@ -380,7 +380,7 @@ impl<'a> Options<'a> {
 #[inline]
 fn store(cx: &mut DataContext<'_>, key: &[u8], value: usize, ttl: KeepTtl) {
     let bytes = types::string::new_value(cx.argv[value], cx.big_arg(value));
-    cx.db.set_key(key, Type::String, bytes, ttl);
+    cx.db.set_value(key, Type::String, bytes, ttl);
     cx.db.modified(key);
 }
 

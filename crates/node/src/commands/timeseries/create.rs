@@ -76,7 +76,7 @@ pub(super) fn create_for_sample(cx: &mut DataContext<'_>, args: &[&[u8]]) -> Res
     let labels = series.labels.clone();
     let defaults = default_options(cx);
     insert(cx, series);
-    let rules = arguments::default_rules(&cx.settings().ts_compaction_policy).unwrap_or_default();
+    let rules = arguments::default_rules(&cx.config.ts_compaction_policy).unwrap_or_default();
     for DefaultRule { aggregator, buckets, retention_ms } in rules {
         let name = aggregator.name().to_ascii_uppercase();
         let [duration, alignment] = [buckets.duration_ms, buckets.alignment].map(|ms| ms.to_string());
@@ -138,21 +138,21 @@ fn insert(cx: &mut DataContext<'_>, series: Series) {
         );
         cx.propagate_as(&argv);
     }
-    cx.db.add_key(&key, Type::TimeSeries, module::new_value(Box::new(series)), None);
+    cx.db.add(&key, Type::TimeSeries, module::new_value(Box::new(series)), None);
     cx.db.modified(&key);
 }
 
 fn default_options(cx: &DataContext<'_>) -> Options {
-    let settings = cx.settings();
+    let config = cx.config;
     Options {
-        retention_ms: settings.ts_retention_policy as u64,
-        chunk_bytes: settings.ts_chunk_size_bytes as usize / 8 * 8,
+        retention_ms: config.ts_retention_policy as u64,
+        chunk_bytes: config.ts_chunk_size_bytes as usize / 8 * 8,
         duplicate_policy: Some(default_policy(cx)),
-        ignore_ms: settings.ts_ignore_max_time_diff as u64,
-        ignore_value: arguments::float(&settings.ts_ignore_max_val_diff).unwrap_or(0.0),
+        ignore_ms: config.ts_ignore_max_time_diff as u64,
+        ignore_value: arguments::float(&config.ts_ignore_max_val_diff).unwrap_or(0.0),
     }
 }
 
 fn default_encoding(cx: &DataContext<'_>) -> Encoding {
-    Encoding::parse(&cx.settings().ts_encoding).unwrap_or(Encoding::Compressed)
+    Encoding::parse(&cx.config.ts_encoding).unwrap_or(Encoding::Compressed)
 }

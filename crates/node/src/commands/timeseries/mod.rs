@@ -12,7 +12,6 @@ use russet_server::internal::timeseries::{command_error, latest_of};
 use russet_timeseries::{DuplicatePolicy, Error, Sample, Series};
 
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{CommandResult, DataContext, Outcome};
 use crate::spec::*;
@@ -86,7 +85,7 @@ fn latest(db: &mut Db<'_>, key: &[u8]) -> Option<Sample> {
 
 #[inline]
 fn default_policy(cx: &DataContext<'_>) -> DuplicatePolicy {
-    DuplicatePolicy::parse(&cx.settings().ts_duplicate_policy).unwrap_or(DuplicatePolicy::Block)
+    DuplicatePolicy::parse(&cx.config.ts_duplicate_policy).unwrap_or(DuplicatePolicy::Block)
 }
 
 fn reply_ok(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {

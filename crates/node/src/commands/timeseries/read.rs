@@ -200,7 +200,7 @@ fn ts_read(cx: &mut DataContext<'_>) -> Result<Outcome, Error> {
         ];
         return Ok(Outcome::Block(Box::new(Block {
             keys: vec![key.to_vec()],
-            wanted: Some(Type::TimeSeries.into()),
+            wanted: Some(Type::TimeSeries),
             timeout_ms,
             timeout_reply: TimeoutReply::NullArray,
             unblock_on_nokey: true,

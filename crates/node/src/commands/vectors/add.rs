@@ -143,7 +143,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
         let mut set = VectorSet::new(Shape { dim: reduce.unwrap_or(given), quantization, m, projection });
         let stored = set.store(&vector.components);
         set.insert(element, &stored, attributes, options.ef, &mut rng);
-        cx.db.add_key(key, Type::VectorSet, vectors::new_value(set), None);
+        cx.db.add(key, Type::VectorSet, vectors::new_value(set), None);
         cx.db.modified(key);
         propagate(cx, &options);
         cx.reply.bool(true);

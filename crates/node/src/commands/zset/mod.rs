@@ -400,7 +400,7 @@ fn add_scores(
             fill(&mut entry)?;
         }
         None if flags.xx => return Ok(outcome),
-        None => fill(&mut cx.db.add_key(key, Type::Zset, zset::new_value(count, limits, seed), None))?,
+        None => fill(&mut cx.db.add(key, Type::Zset, zset::new_value(count, limits, seed), None))?,
     }
     if outcome.added + outcome.updated > 0 {
         cx.db.modified_times(key, outcome.added + outcome.updated);

@@ -280,7 +280,7 @@ fn zmpop(cx: &mut DataContext<'_>) -> CommandResult {
 pub(super) fn wait_for(keys: &[&[u8]], timeout_ms: u64) -> Outcome {
     Outcome::Block(Box::new(Block {
         keys: keys.iter().map(|key| key.to_vec()).collect(),
-        wanted: Some(Type::Zset.into()),
+        wanted: Some(Type::Zset),
         timeout_ms,
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: false,

@@ -6,7 +6,6 @@ use crate::base::number;
 use crate::commands::elements::{reply_double, reply_element};
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
@@ -539,7 +538,7 @@ pub(in crate::commands) fn store_sorted<M: AsRef<[u8]>>(
         let limits = limits(cx);
         let seed = cx.db.keyspace().hash_seed();
         zset::store_sorted(members, limits, seed, |value| {
-            cx.db.set_key(destination, Type::Zset, value, KeepTtl::Clear);
+            cx.db.set_value(destination, Type::Zset, value, KeepTtl::Clear);
         });
         cx.db.modified(destination);
         cx.db.notify(Notify::ZSET, event, destination);

@@ -452,7 +452,7 @@ impl MainLoop {
             + self.watermarks.shrink_queue()
             + self.links.shrink_tables()
             + self.io.shrink_table();
-        self.table_charge = Some(self.node.server.keyspace.ledger().charge_to(Account::Connections, bytes));
+        self.table_charge = Some(self.node.server.keyspace.ledger().charge(Account::Connections, bytes));
     }
 
     /// Reads the TLS files again if `tls-auto-reload-interval` has passed and the files have changed.

@@ -28,8 +28,8 @@ struct RecordMeter {
 
 impl BufferCharges {
     pub(super) fn new(ledger: &Ledger, unsent_account: Account) -> BufferCharges {
-        let received = ledger.charge_to(Account::Connections, 0);
-        let unsent = ledger.charge_to(unsent_account, 0);
+        let received = ledger.charge(Account::Connections, 0);
+        let unsent = ledger.charge(unsent_account, 0);
         BufferCharges { received, decrypted_bytes: 0, unsent }
     }
 

@@ -32,7 +32,6 @@ use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use russet_core::internal::Settings;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::NoServerSessionStorage;
@@ -74,8 +73,7 @@ impl<'a> TlsSettings<'a> {
         let mut provider = crypto::default_provider();
         provider.cipher_suites = tls13_suites(&config.tls_ciphersuites.display())?;
         provider.cipher_suites.extend(tls12_suites(&config.tls_ciphers.display())?);
-        let settings = Settings::of(config);
-        provider.kx_groups = groups::select(&settings.tls_groups.display(), groups::defaults());
+        provider.kx_groups = groups::select(&config.tls_groups.display(), groups::defaults());
         let trusted = Arc::new(Trusted::read(config)?);
         Ok(TlsSettings { config, provider: Arc::new(provider), versions, trusted })
     }
@@ -206,8 +204,7 @@ impl<'a> TlsSettings<'a> {
 
     fn verifier(&self, peer: Peer, expected_names: Vec<ServerName<'static>>) -> Verifier {
         let algorithms = self.provider.signature_verification_algorithms;
-        let settings = Settings::of(self.config);
-        let admits_legacy_leaf = peer != Peer::BusNode || settings.tls_cluster_allow_legacy_certs;
+        let admits_legacy_leaf = peer != Peer::BusNode || self.config.tls_cluster_allow_legacy_certs;
         Verifier { trusted: self.trusted.clone(), algorithms, peer, expected_names, admits_legacy_leaf }
     }
 

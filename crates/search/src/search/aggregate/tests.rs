@@ -56,7 +56,7 @@ impl Shard {
     }
 
     fn add_hash(&mut self, key: &str, fields: &[(&str, &[u8])]) {
-        let mut entry = OwnedEntry::create(key.as_bytes(), hash::NEW, Type::Hash, None, 0);
+        let mut entry = OwnedEntry::new(key.as_bytes(), hash::NEW, Type::Hash, None, 0);
         for (name, value) in fields {
             hash::set(&mut entry.edit(), name.as_bytes(), value, hash::FieldTtl::Clear, Limits::new(128, 64), *SEED);
         }
@@ -166,7 +166,7 @@ fn replies_equal_those_of_redisearch() {
         Encoding::Module,
         Box::new(Object::Module(Box::new(Document::parse(text).expect("valid JSON")))),
     );
-    documents.add(OwnedEntry::create(b"j1", value, Type::Json, None, 0));
+    documents.add(OwnedEntry::new(b"j1", value, Type::Json, None, 0));
 
     let recorded = include_str!("../../../tests/data/aggregate-replies.txt");
     let cases: Vec<_> = recorded.split("\n> ").skip(1).filter_map(|case| case.trim_end().split_once('\n')).collect();

@@ -1,15 +1,11 @@
 //! The kind of a query and the result of a shard, as they travel between nodes. Deliberately absent: running a query
 //! (`evaluation`). Used by the protocol between shards.
 
-mod released;
-
 use serde::{Deserialize, Serialize};
 
 use super::index::tag_values;
 use super::schema::info::Summary;
 use super::{aggregate, results};
-
-pub use released::{Collector, Merger, Plan};
 
 /// The command that reads an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,7 +34,7 @@ impl Shard {
 
     /// Sets a hash whose fields are written as `name=value;name=value`.
     fn set_hash(&mut self, key: &str, fields: &str) {
-        let mut entry = OwnedEntry::create(key.as_bytes(), hash::NEW, Type::Hash, None, 0);
+        let mut entry = OwnedEntry::new(key.as_bytes(), hash::NEW, Type::Hash, None, 0);
         for (name, value) in fields.split(';').filter_map(|field| field.split_once('=')) {
             let (name, value) = (name.as_bytes(), value.as_bytes());
             hash::set(&mut entry.edit(), name, value, hash::FieldTtl::Clear, Limits::new(128, 64), self.seed);
@@ -44,7 +44,7 @@ impl Shard {
 
     fn set_json(&mut self, key: &str, text: &str) {
         let object = Object::Module(Box::new(Document::parse(text.as_bytes()).unwrap()));
-        self.insert(OwnedEntry::create(
+        self.insert(OwnedEntry::new(
             key.as_bytes(),
             NewValue::Object(Encoding::Module, object.into()),
             Type::Json,

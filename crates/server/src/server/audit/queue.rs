@@ -44,7 +44,7 @@ impl AuditLog {
         AuditLog {
             queue: Mutex::new(Queue { lines, events: 0, dropped_events: 0, has_failed: false }),
             has_lines: Condvar::new(),
-            _charge: ledger.charge_to(Account::CommandLog, QUEUE_BYTES_MAX + BATCH_BYTES_MAX),
+            _charge: ledger.charge(Account::CommandLog, QUEUE_BYTES_MAX + BATCH_BYTES_MAX),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::NodeId;
 use crate::keyspace::DbIndex;
+use crate::storage::Type;
 use crate::storage::alloc::good_size;
 
 use super::ClientId;
@@ -122,7 +123,7 @@ pub struct Block {
     /// The keys to wait for. Any one of them may serve the client.
     pub keys: Vec<Vec<u8>>,
     /// The type that a key must have to serve the client. With `None`, only the timeout unblocks the client.
-    pub wanted: Option<russet_core::released::Type>,
+    pub wanted: Option<Type>,
     /// Milliseconds until the timeout; 0 for none.
     pub timeout_ms: u64,
     /// The reply to send on timeout.

@@ -112,7 +112,7 @@ fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, 
     };
     let count = listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, &mut write)).count();
     for encoded in encodings.into_iter().flatten().filter(|encoded| encoded.owners() > 1) {
-        server.keyspace.garbage.retention.retain_string(encoded, Account::Pushes);
+        server.keyspace.garbage.retention.keep_string(encoded, Account::Pushes);
     }
     count
 }

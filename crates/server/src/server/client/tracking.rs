@@ -176,12 +176,12 @@ fn kept_keys_max(server: &Server) -> usize {
 }
 
 /// Handles the change of a key. `by` is the client that changed it.
-pub(crate) fn invalidate_in(server: &mut Server, db: DbIndex, key: &[u8], by: Option<ClientId>) {
+pub(crate) fn invalidate(server: &mut Server, db: DbIndex, key: &[u8], by: Option<ClientId>) {
     // A client does not know which keys its script changed, so it receives broadcast invalidations for them even with
     // NOLOOP.
     let knows =
         |id: &ClientId| !server.clients.get_mut(*id).is_some_and(|client| client.flags.has(ClientFlags::SCRIPT));
-    server.tracking.note_change_in(db, key, by.filter(knows).map(|id| id.0));
+    server.tracking.note_change(db, key, by.filter(knows).map(|id| id.0));
     for reader in server.tracking.take_readers(key) {
         let id = ClientId(reader);
         let Some(client) = server.clients.get_mut(id) else { continue };

@@ -1,9 +1,10 @@
 //! The settings and the reply format of CACHE.STATS. The keyspace collects the figures.
 
-use russet_core::internal::{Settings, split_prefixes};
+use russet_core::internal::split_prefixes;
 use russet_data::internal::cache_stats::{self, Curve, Figure, Figures, Report};
 
 use crate::base::number::{parse_f64, parse_u64};
+use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::resp::Reply;
 use crate::server::peer::frame;
@@ -25,8 +26,8 @@ impl ReplyPart for &[u8] {
     }
 }
 
-pub(in crate::server) fn apply_settings(keyspace: &mut Keyspace, settings: &Settings) {
-    cache_stats::configure(keyspace, settings.cache_stats, &split_prefixes(&settings.cache_stats_prefixes));
+pub(in crate::server) fn apply_config(keyspace: &mut Keyspace, config: &Config) {
+    cache_stats::configure(keyspace, config.cache_stats, &split_prefixes(&config.cache_stats_prefixes));
 }
 
 pub fn emit(reply: &mut Reply<'_>, report: &Report) {

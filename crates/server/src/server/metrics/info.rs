@@ -361,7 +361,7 @@ impl MemoryUse {
             ("working", budget.usage.working, shown(budget.bytes + budget.backlog_bytes)),
         ];
         let accounts = Account::ALL
-            .map(|account| (account.name(), budget.usage.bytes_of(account), shown(budget.limit_for(account))));
+            .map(|account| (account.name(), budget.usage.bytes_of(account), shown(budget.limit_of(account))));
         totals.into_iter().chain(accounts)
     }
 

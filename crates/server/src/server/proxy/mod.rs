@@ -19,7 +19,6 @@ mod part;
 mod plan;
 mod pool;
 mod relay;
-mod released;
 pub(crate) mod route;
 mod scripts;
 mod session;
@@ -232,7 +231,7 @@ impl Proxy {
         let by_index = &mut self.sessions.by_index;
         let backend = &mut self.backend;
         by_index.resize_with(by_index.len().max(index.as_usize() + 1), || None);
-        let charge = backend.pool.ledger.charge_to(Account::Proxy, 0);
+        let charge = backend.pool.ledger.charge(Account::Proxy, 0);
         by_index[index.as_usize()] = Some(Box::new(Session::new(index, id, charge)));
         backend.owners.resize(SLOTS, None);
         backend.pool.local_ip = local_ip;
@@ -726,7 +725,7 @@ impl Backend {
         if let Some(long) = &mut part.long
             && part.lane != Lane::Blocking
         {
-            let charge = self.long_requests.charge_to(Account::Proxy, long.request.len());
+            let charge = self.long_requests.charge(Account::Proxy, long.request.len());
             long.request_charge = Some(Rc::new(charge));
         }
     }

@@ -44,7 +44,7 @@ impl Message {
             channel: channel.to_vec(),
             payload: payload.to_vec(),
             position,
-            _charge: ledger.charge_to(Account::Proxy, bytes),
+            _charge: ledger.charge(Account::Proxy, bytes),
         }
     }
 }

@@ -97,7 +97,7 @@ impl Pool {
         self.last_number += 1;
         let number = self.last_number;
         self.actions.push(peer::connect(view.config, id(number), if key == MYSELF { &own } else { &node.address })?);
-        let charge = self.ledger.charge_to(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
+        let charge = self.ledger.charge(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
         self.links.insert(number, Box::new(Link::new(view, key, node, identity.clone(), charge)));
         if lane == Lane::Shared {
             group.shared = Some(number);

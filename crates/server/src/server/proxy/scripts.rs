@@ -17,7 +17,7 @@ pub(super) struct Scripts {
 
 impl Scripts {
     pub fn new(ledger: &Ledger) -> Scripts {
-        Scripts { sources: BTreeMap::new(), charge: ledger.charge_to(Account::Scripts, 0) }
+        Scripts { sources: BTreeMap::new(), charge: ledger.charge(Account::Scripts, 0) }
     }
 
     pub fn get(&self, sha: &Sha) -> Option<&[u8]> {

@@ -16,8 +16,8 @@ pub fn failback_facts(server: &Server) -> FailbackFacts {
     let would_end_sync = server.has_in_sync_set() && !server.config.sync_replication;
     let awaits_snapshot = |replica: &Replica| replica.rdb_only || !replica.is_online();
     FailbackFacts {
-        is_enabled: server.settings().cluster_failback && !would_end_sync,
-        window_ms: server.settings().cluster_failback_window,
+        is_enabled: server.config.cluster_failback && !would_end_sync,
+        window_ms: server.config.cluster_failback_window,
         is_target_ready: is_target_synced(server) && !is_busy(server),
         is_transferring: server.replication.replicas.attached().any(|(_, replica)| awaits_snapshot(replica)),
     }

@@ -79,8 +79,8 @@ fn is_active(server: &Server, account: Account) -> bool {
 fn advance(server: &Server, budget: &Budget, account: Account, mut backlog: Backlog) -> (Backlog, bool) {
     let bytes = budget.usage.bytes_of(account);
     let now = server.now.mono;
-    let free_limit = budget.free_limit_for(account);
-    let limit = |backlog: &Backlog| budget.limit_for(account).saturating_add(backlog.overdraft).min(free_limit);
+    let free_limit = budget.free_limit_of(account);
+    let limit = |backlog: &Backlog| budget.limit_of(account).saturating_add(backlog.overdraft).min(free_limit);
     let Some(since) = backlog.delayed_since else {
         let delayed_since = (bytes >= limit(&backlog)).then_some(now);
         return (Backlog { delayed_since, progress: progress(server, account), ..backlog }, false);
@@ -92,7 +92,7 @@ fn advance(server: &Server, budget: &Budget, account: Account, mut backlog: Back
                 account.name()
             ));
         }
-        let needed = bytes.saturating_sub(budget.limit_for(account));
+        let needed = bytes.saturating_sub(budget.limit_of(account));
         backlog.overdraft = backlog.overdraft.saturating_mul(OVERDRAFT_FACTOR).max(needed + OVERDRAFT_MIN);
     }
     if bytes + DRAIN_BYTES.min(limit(&backlog) / DRAIN_DIVISOR) <= limit(&backlog) {

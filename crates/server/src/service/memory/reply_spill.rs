@@ -31,7 +31,7 @@ pub(super) fn configure(server: &Server, margin: usize) {
         bytes_max: server.memory.process_limit as u64,
         budget,
     };
-    let settings = server.settings().client_output_spill.then_some(settings);
+    let settings = server.config.client_output_spill.then_some(settings);
     server.memory.spill.configure(server.memory.pressure.headroom_beside(0), settings);
     server.memory.spill.set_fatal_size(fatal_size(server), margin / 2);
 }

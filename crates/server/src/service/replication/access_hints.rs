@@ -68,7 +68,7 @@ pub fn cron(server: &mut Server) {
     {
         feed.served_at = now;
         feed.awaits_ack = send_batch(server, &mut feed.scan, link);
-        feed.charge = Some(server.keyspace.ledger().charge_to(Account::Replication, feed.scan.memory_bytes()));
+        feed.charge = Some(server.keyspace.ledger().charge(Account::Replication, feed.scan.memory_bytes()));
     }
     server.ext_mut().access_feeds = feeds;
 }
@@ -97,7 +97,7 @@ fn is_wanted(server: &Server) -> bool {
     let reads_bits = |order| !matches!(order, VictimOrder::Random | VictimOrder::Ttl);
     !server.is_replica()
         && server.config.maxmemory > 0
-        && server.settings().repl_access_hints
+        && server.config.repl_access_hints
         && eviction_policy(server).is_some_and(|policy| reads_bits(policy.order))
 }
 

@@ -332,7 +332,7 @@ fn exceeded_memory_max(server: &Server) -> Option<usize> {
     // The log beyond the backlog shares its account with the other buffers of replication.
     let beyond_backlog_bytes = bytes - backlog;
     let other_bytes = budget.usage.bytes_of(Account::Replication).saturating_sub(beyond_backlog_bytes);
-    let available_bytes = budget.limit_for(Account::Replication).saturating_sub(other_bytes);
+    let available_bytes = budget.limit_of(Account::Replication).saturating_sub(other_bytes);
     let memory_max = backlog + available_bytes.clamp(EXCESS_MIN, EXCESS_MAX);
     (bytes > memory_max).then_some(memory_max)
 }

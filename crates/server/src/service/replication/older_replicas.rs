@@ -37,7 +37,7 @@ use crate::service::replication::DISCARD_OUTPUT;
 /// If the keyspace has a feature that the replica of `client` lacks. Redis and Valkey log the error and try again.
 pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
     let now = server.now.mono;
-    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
+    let assumed_rdb_version = server.config.replica_assumed_rdb_version;
     let replica = server.replication.replicas.of(client.0, now);
     // There is no assessment for a client that only reads the stream, and does not apply it.
     let Some(missing) = replica.assess_features(assumed_rdb_version) else { return Ok(()) };
@@ -61,7 +61,7 @@ pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandEr
 
 /// Records the features that `client` lacks, once its request for a sync is accepted.
 pub(super) fn admit(server: &mut Server, client: u64) {
-    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
+    let assumed_rdb_version = server.config.replica_assumed_rdb_version;
     let replica = server.replication.replicas.of(client, server.now.mono);
     replica.set_missing_features(replica.assess_features(assumed_rdb_version));
     update(server);
@@ -137,7 +137,7 @@ fn disconnect(server: &mut Server, conflicts: &[Conflict], source: &str) {
 
 /// Follows a change of `replica-assumed-rdb-version`, and updates the lists that commands and INFO consult.
 pub(super) fn update(server: &mut Server) {
-    let assumed_rdb_version = server.settings().replica_assumed_rdb_version;
+    let assumed_rdb_version = server.config.replica_assumed_rdb_version;
     for (_, replica) in server.replication.replicas.iter_mut() {
         let is_admitted = replica.missing_features().is_some();
         if is_admitted {

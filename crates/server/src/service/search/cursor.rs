@@ -54,7 +54,7 @@ impl Page {
         let idle_us_max = options.max_idle_ms * 1000;
         let used_at = server.now.mono;
         // The query is charged for the rows until the first page is written.
-        let charge = server.keyspace.ledger().charge_to(Account::Queries, 0);
+        let charge = server.keyspace.ledger().charge(Account::Queries, 0);
         let cursor =
             Cursor { rows, index: index.to_vec(), index_id, user: user.to_vec(), idle_us_max, used_at, charge };
         let id = unused_id(&server.search, &mut server.rng);

@@ -66,7 +66,7 @@ struct Parsed {
 impl QueryTask {
     /// Creates the task for a query. `args` are the command's arguments, starting at the index name.
     pub fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
-        let args = &*evaluation::with_defaults(caller.command(), args, server.settings().search_default_dialect as u8);
+        let args = &*evaluation::with_defaults(caller.command(), args, server.config.search_default_dialect as u8);
         let mut task = QueryTask {
             kind,
             caller,

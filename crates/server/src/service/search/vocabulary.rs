@@ -69,8 +69,7 @@ pub fn dump_dictionary(cx: &mut ServerContext<'_>) -> CommandResult {
 /// The text of FT.EXPLAIN.
 pub fn explain(cx: &mut ServerContext<'_>) -> Result<Vec<u8>, CommandError> {
     let schema = readable_schema(cx)?;
-    let args =
-        evaluation::with_defaults("ft.explain", &cx.argv[1..], cx.server.settings().search_default_dialect as u8);
+    let args = evaluation::with_defaults("ft.explain", &cx.argv[1..], cx.server.config.search_default_dialect as u8);
     engine::explain(cx.server.keyspace.indexes.catalog(), &schema, &args[1..])
 }
 

@@ -137,7 +137,7 @@ fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {
         masterauth,
         unsent: Some(unsent),
         received: Vec::new(),
-        charge: cx.keyspace.ledger().charge_to(Account::Queries, 0),
+        charge: cx.keyspace.ledger().charge(Account::Queries, 0),
         awaited,
         active_at: cx.now.mono,
     };

@@ -41,7 +41,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) ->
     cx.server.search.current = number;
     let mut out = Output::default();
     let mut steps = 0;
-    let charge = cx.server.keyspace.ledger().charge_to(Account::Queries, 0);
+    let charge = cx.server.keyspace.ledger().charge(Account::Queries, 0);
     let wakes_at = loop {
         steps += 1;
         match charged_step(cx.server, &mut task, &mut Reply::new(&mut out, proto), &charge)? {
@@ -75,7 +75,7 @@ pub(crate) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 
     let number = search.next_number();
     let task = Box::new(task);
     let out = Output::default();
-    let charge = keyspace.ledger().charge_to(Account::Queries, 0);
+    let charge = keyspace.ledger().charge(Account::Queries, 0);
     schedule(search, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
     number
 }

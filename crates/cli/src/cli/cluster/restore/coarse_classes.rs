@@ -78,7 +78,7 @@ mod tests {
         for (len, reported_bytes) in table {
             let value = vec![b'v'; len];
             let value = string::new_value(&value, None);
-            let entry = OwnedEntry::create(b"session:12345678", value, Type::String, Some(1), 0);
+            let entry = OwnedEntry::new(b"session:12345678", value, Type::String, Some(1), 0);
             let Excess::Exactly(excess_bytes) = excess_of(entry.read()) else { panic!("a string has a known size") };
             let object_bytes = if let Value::Object(object) = entry.read().value() { object.memory_bytes() } else { 0 };
             let fine_bytes = crate::keyspace::Db::entry_overhead(entry.read()) + object_bytes;

@@ -161,7 +161,7 @@ impl<'a> Marker<'a> {
     /// Unlike BLESS, RESTORE needs no further permission, and leaves no moment in which the marker can be evicted.
     async fn write_blessed(&self, value: &str) -> Result<()> {
         let string = NewValue::Bytes(Encoding::Inline, value.as_bytes());
-        let mut entry = OwnedEntry::create(MARKER.as_bytes(), string, Type::String, None, 0);
+        let mut entry = OwnedEntry::new(MARKER.as_bytes(), string, Type::String, None, 0);
         entry.edit().set_blessed(true);
         let mut payload = Vec::new();
         encode_payload(&mut payload, entry.read());

@@ -280,9 +280,9 @@ impl MainLoop {
         let Some(client) = self.node.server.clients.get_at(index) else { return };
         let ledger = self.node.server.keyspace.ledger();
         let charges = &mut self.io.threads[thread].next.charges;
-        charges.push(ledger.charge_to(Account::Connections, transport_bytes(client)));
+        charges.push(ledger.charge(Account::Connections, transport_bytes(client)));
         if awaits_argument {
-            charges.push(ledger.charge_to(Account::ClientInput, client.usage.input));
+            charges.push(ledger.charge(Account::ClientInput, client.usage.input));
         }
     }
 

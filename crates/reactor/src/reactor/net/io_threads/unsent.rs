@@ -49,7 +49,7 @@ impl Unsent {
         let written = self.queue.is_empty().then(|| write(socket, chunks, copied, &mut self.unreported_bytes));
         self.queue.extend(chunks.iter_mut().filter(|chunk| !chunk.is_empty()).map(|chunk| chunk.take(copied, ledger)));
         if !self.queue.is_empty() {
-            let charge = self.queue_charge.get_or_insert_with(|| ledger.charge_to(Account::ClientOutput, 0));
+            let charge = self.queue_charge.get_or_insert_with(|| ledger.charge(Account::ClientOutput, 0));
             charge.set(alloc::good_size(self.queue.capacity() * size_of::<Chunk>()));
         }
         written

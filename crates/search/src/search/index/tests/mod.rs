@@ -24,7 +24,7 @@ fn index_of(definition: &str) -> Index {
 
 fn hash_entry<'a>(key: &[u8], fields: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> OwnedEntry {
     static SEED: LazyLock<HashSeed> = LazyLock::new(|| HashSeed::new(1));
-    let mut entry = OwnedEntry::create(key, hash::NEW, Type::Hash, None, 0);
+    let mut entry = OwnedEntry::new(key, hash::NEW, Type::Hash, None, 0);
     for (name, value) in fields {
         hash::set(&mut entry.edit(), name.as_bytes(), value, FieldTtl::Clear, Limits::new(128, 64), *SEED);
     }
@@ -33,7 +33,7 @@ fn hash_entry<'a>(key: &[u8], fields: impl IntoIterator<Item = (&'a str, &'a [u8
 
 fn json_entry(key: &[u8], text: &str) -> OwnedEntry {
     let object = Object::Module(Box::new(json::Document::parse(text.as_bytes()).unwrap()));
-    OwnedEntry::create(key, NewValue::Object(Encoding::Module, object.into()), Type::Json, None, 0)
+    OwnedEntry::new(key, NewValue::Object(Encoding::Module, object.into()), Type::Json, None, 0)
 }
 
 fn put(index: &mut Index, entry: &OwnedEntry) {

@@ -44,7 +44,7 @@ impl Session {
             written += chunk.len();
             if !is_muted {
                 out.push_blob(chunk.clone());
-                retention.retain_string(chunk, Account::ClientOutput);
+                retention.keep_string(chunk, Account::ClientOutput);
             }
         };
         if self.requests[0].is_verbatim() {

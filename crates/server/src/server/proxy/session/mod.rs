@@ -302,7 +302,7 @@ impl Session {
             _ => {
                 let shared = Shared::new(reply);
                 out.push_blob(shared.clone());
-                retention.retain_string(shared, Account::ClientOutput);
+                retention.keep_string(shared, Account::ClientOutput);
                 self.recount();
             }
         }

@@ -66,7 +66,7 @@ fn awaits_memory(server: &Server) -> bool {
 
 /// Is a snapshot at its budget, while the process lacks the memory for more copies of changed keys?
 fn awaits_snapshot(server: &Server) -> bool {
-    server.memory.pressure.is_above_target && server.memory.delays_for(Account::Snapshots)
+    server.memory.pressure.is_above_target && server.memory.is_delayed_by(Account::Snapshots)
 }
 
 /// May this replica be promoted soon, so that it needs all of its master's writes?

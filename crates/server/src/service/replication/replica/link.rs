@@ -84,7 +84,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
         server.actions.push(Action::Send { link, bytes });
         return;
     }
-    let offers_compression = server.settings().repl_compression.is_enabled();
+    let offers_compression = server.config.repl_compression.is_enabled();
     let Some(master) = master_of(&mut server.replication, link) else { return };
     if offers_compression {
         master.offer_compression();
