@@ -21,7 +21,6 @@ use russet_core::base::slot::Slot;
 use russet_core::base::texts::Texts;
 use russet_core::base::time::UnixMillis;
 use russet_core::config::Config;
-use russet_core::prelude::*;
 use russet_core::resp::parser::{RequestLimits, Status};
 use russet_core::resp::{Parser, Proto};
 use russet_core::storage::array::{Array, INDEX_MAX, SliceLimits};

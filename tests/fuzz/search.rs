@@ -8,7 +8,6 @@ use russet_data::persistence::rdb::load::{Item, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
 use russet_search::internal::evaluation::{Plan, ShardResult};
 use russet_search::internal::{Dump, WordChange, explain};
-use russet_search::prelude::*;
 use russet_search::search::catalog::{Catalog, Change};
 use russet_search::search::index::Index;
 use russet_search::search::plan::{Kind, Partial};

@@ -1,7 +1,6 @@
 //! Spilled replies and the spilled replication log on one disk: the replies yield.
 
 use russet_core::storage::alloc;
-use russet_server::prelude::*;
 use russet_server::server::ClientId;
 
 use crate::runner::{TestNode, encode};

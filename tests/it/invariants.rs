@@ -2,8 +2,6 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use russet_server::prelude::*;
-
 use crate::runner::TestNode;
 use crate::server::Server;
 use crate::wait::wait_until;

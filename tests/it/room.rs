@@ -2,7 +2,6 @@
 //! client's state is refused.
 
 use russet_core::base::account::Account;
-use russet_core::prelude::LedgerMethods;
 use russet_core::storage::alloc;
 
 use crate::runner::{TestNode, encode};

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use russet_core::base::hash::HashSeed;
 use russet_core::base::rng::Rng;
-use russet_core::prelude::*;
 use russet_core::storage::dict::Dict;
 use russet_core::storage::zset::Zset;
 

@@ -11,7 +11,6 @@
 pub mod base;
 pub mod config;
 pub mod internal;
-pub mod prelude;
 pub mod resp;
 pub mod spec;
 pub mod storage;

@@ -10,7 +10,6 @@
 pub mod internal;
 pub mod keyspace;
 pub mod persistence;
-pub mod prelude;
 
 use russet_core::{base, config, resp, storage, types};
 use russet_search::search;

@@ -15,4 +15,4 @@ use russet_data::{keyspace, persistence};
 use russet_lua::scripting;
 use russet_protocols::{cluster, replication, sentinel};
 use russet_search::search;
-use russet_server::{acl, dispatch, prelude, pubsub, server, service, time_share, tracking};
+use russet_server::{acl, dispatch, pubsub, server, service, time_share, tracking};

@@ -8,7 +8,6 @@
 
 pub mod cluster;
 pub mod internal;
-pub mod prelude;
 pub mod replication;
 pub mod sentinel;
 

@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod internal;
-pub mod prelude;
 pub mod search;
 
 use russet_core::{base, resp, storage, types};

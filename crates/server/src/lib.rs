@@ -10,7 +10,6 @@
 pub mod acl;
 pub mod dispatch;
 pub mod internal;
-pub mod prelude;
 pub mod pubsub;
 pub mod server;
 pub mod service;

@@ -7,7 +7,6 @@ use rustls::{ClientConfig, ServerConfig};
 use serde::Serialize;
 
 use russet_server::internal::audit::{AuditLog, Record};
-use russet_server::prelude::*;
 
 use super::access::Caller;
 use super::access::Policy;

@@ -102,7 +102,7 @@ impl Account {
 
 impl Ledger {
     /// Charges `bytes` to an account.
-    pub(crate) fn charge(&self, account: Account, bytes: usize) -> Charge {
+    pub fn charge(&self, account: Account, bytes: usize) -> Charge {
         let charge = Charge { ledger: self.clone(), account, bytes: AtomicUsize::new(0) };
         charge.add(bytes);
         charge

@@ -26,7 +26,7 @@ impl TempFile {
     }
 
     /// Like `new`, for a file that stays within a budget.
-    pub(crate) fn with_budget(
+    pub fn with_budget(
         disk: Arc<dyn Disk>,
         path: PathBuf,
         budget: Option<(Arc<DiskBudget>, Content)>,
@@ -36,7 +36,7 @@ impl TempFile {
     }
 
     /// Bytes of this file that count against a budget.
-    pub(crate) fn budgeted_bytes(&self) -> u64 {
+    pub fn budgeted_bytes(&self) -> u64 {
         if self.budget.is_some() { self.len.load(Relaxed) } else { 0 }
     }
 

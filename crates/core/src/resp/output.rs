@@ -238,7 +238,7 @@ impl Output {
     /// The part of `memory_bytes` that keys or other outputs account for. For many pieces, it is estimated from those
     /// at both ends.
     #[inline]
-    pub(crate) fn borrowed_bytes(&self) -> usize {
+    pub fn borrowed_bytes(&self) -> usize {
         if self.queued <= self.owned { 0 } else { self.measure_borrowed() }
     }
 

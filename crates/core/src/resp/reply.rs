@@ -148,7 +148,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Splits `bytes` into consecutive parts with the lengths in `lens`, and writes each part as a bulk string.
-    pub(crate) fn bulks(&mut self, mut bytes: &[u8], lens: &[usize]) {
+    pub fn bulks(&mut self, mut bytes: &[u8], lens: &[usize]) {
         for part in lens.iter().map_while(|&len| bytes.split_off(..len)) {
             write_bulk(self.out.reserve(part.len() + FRAMING_BYTES_MAX), part);
         }

@@ -346,7 +346,7 @@ pub struct AllocatorStats {
 impl AllocatorStats {
     /// The statistics that INFO reports. A simulated node reports zeros, because the real figures cover all nodes of the
     /// process, and would make two runs of one seed differ.
-    pub(crate) fn for_info() -> AllocatorStats {
+    pub fn for_info() -> AllocatorStats {
         if IS_SIMULATOR.get() { AllocatorStats::default() } else { allocator_stats() }
     }
 }

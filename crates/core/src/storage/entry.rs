@@ -449,7 +449,7 @@ impl<'a> EntryRef<'a> {
 
     /// The type of the value.
     #[inline]
-    pub(crate) fn value_type(self) -> Type {
+    pub fn value_type(self) -> Type {
         Type::of_tag(self.byte(0))
     }
 
@@ -466,7 +466,7 @@ impl<'a> EntryRef<'a> {
 
     /// Is the key exempt from eviction (`BLESS`)?
     #[inline]
-    pub(crate) fn is_blessed(self) -> bool {
+    pub fn is_blessed(self) -> bool {
         self.flags() & LONG_KEY != 0 && self.byte(self.parts().key_at - 1) != 0
     }
 
@@ -491,7 +491,7 @@ impl<'a> EntryRef<'a> {
 
     /// Is the value an integer, or inline and shorter than 256 bytes? Reads only the header.
     #[inline]
-    pub(crate) fn has_short_value(self) -> bool {
+    pub fn has_short_value(self) -> bool {
         self.flags() & LONG_VALUE == 0 && !self.encoding().is_object()
     }
 

@@ -112,7 +112,7 @@ impl Incoming {
     }
 
     /// Drops the received bytes, so that only the rest remains of the argument. Does nothing while the buffer is lent.
-    pub(crate) fn discard_received(&mut self) {
+    pub fn discard_received(&mut self) {
         let is_lent = self.bytes.capacity() == 0;
         if is_lent || self.filled >= self.argument_len {
             return;
@@ -125,7 +125,7 @@ impl Incoming {
     }
 
     /// Frees the unfilled capacity until the next read. The allocator may have taken it from pages that are resident.
-    pub(crate) fn release_spare(&mut self) {
+    pub fn release_spare(&mut self) {
         self.bytes.truncate(self.filled);
         self.bytes.shrink_to_fit();
         self.update_excluded_bytes();

@@ -47,12 +47,12 @@ impl Mover {
     }
 
     /// Sets the depth of a pass that is about to begin.
-    pub(crate) fn set_depth(&mut self, depth: PassDepth) {
+    pub fn set_depth(&mut self, depth: PassDepth) {
         self.depth = depth;
     }
 
     /// Ends a pass, so that the next one judges every run again.
-    pub(crate) fn end_pass(&mut self) -> PassGain {
+    pub fn end_pass(&mut self) -> PassGain {
         self.kept = PageSet::default();
         self.depth = PassDepth::default();
         std::mem::take(&mut self.gain)

@@ -32,7 +32,7 @@ pub enum Object {
 
 impl Object {
     /// Prefetches the fields or members that one command names, so that their cache misses overlap.
-    pub(crate) fn prefetch_elements(&self, names: &[&[u8]]) {
+    pub fn prefetch_elements(&self, names: &[&[u8]]) {
         /// A smaller collection is likely to be in the CPU's cache.
         const LEN_MIN: usize = 20_000;
         match self {
@@ -129,7 +129,7 @@ impl Object {
     }
 
     /// Like `memory_bytes`, from at least `samples` nodes of a collection.
-    pub(crate) fn sampled_bytes(&self, samples: NonZeroUsize) -> usize {
+    pub fn sampled_bytes(&self, samples: NonZeroUsize) -> usize {
         /// A sample of a hash table is random, but the nodes of a sequence can differ with their position.
         const SEQUENCE_FACTOR: usize = 16;
         let samples = samples.get();

@@ -10,7 +10,7 @@ unsafe impl Send for OwnedEntry {}
 
 impl OwnedEntry {
     /// Creates an entry for later insertion into a table.
-    pub(crate) fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
+    pub fn new(key: &[u8], value: NewValue<'_>, type_: Type, expire: Option<i64>, lru: u32) -> OwnedEntry {
         OwnedEntry(entry::create(key, value, type_, expire, lru))
     }
 

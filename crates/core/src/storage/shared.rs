@@ -122,7 +122,7 @@ impl Shared<Vec<u8>> {
     }
 
     /// Records that one of the string's owners only waits to free it.
-    pub(crate) fn mark_retained(&self) {
+    pub fn mark_retained(&self) {
         self.inner().is_retained.store(true, Ordering::Relaxed);
     }
 

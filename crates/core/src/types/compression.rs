@@ -225,12 +225,12 @@ impl Codec {
     }
 
     /// Whether the limit of dictionaries has kept a class from training since the last call.
-    pub(crate) fn take_blocked_training(&self) -> bool {
+    pub fn take_blocked_training(&self) -> bool {
         self.is_training_blocked.swap(false, Relaxed)
     }
 
     /// Whether a value should be recompressed, so that its dictionary can be freed.
-    pub(crate) fn has_sparse_dictionary(&self, value: CompressedRef<'_>) -> bool {
+    pub fn has_sparse_dictionary(&self, value: CompressedRef<'_>) -> bool {
         if self.totals.dictionaries.load(Relaxed) < CROWDED_DICTIONARIES {
             return false;
         }
@@ -240,7 +240,7 @@ impl Codec {
 
     /// Compresses a value with the current dictionary of its class, even if it grows. None if it has that dictionary.
     /// The value is not sampled, because it does not represent new content.
-    pub(crate) fn recompress(&self, prefix_hash: u8, value: CompressedRef<'_>) -> Option<Compressed> {
+    pub fn recompress(&self, prefix_hash: u8, value: CompressedRef<'_>) -> Option<Compressed> {
         let plain = value.decompress();
         let current = lock(self.class_of(prefix_hash, &plain)).as_ref().map(|class| class.encoder.clone());
         let encoder = current.unwrap_or_else(|| Encoder::untrained(&self.totals));

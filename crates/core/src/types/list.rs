@@ -100,7 +100,7 @@ impl<'a> ListRef<'a> {
 
     /// Passes the elements from `index` on to `visit`, in the direction `order`, until it breaks. Unlike `iter_from`,
     /// this leaves compressed nodes compressed.
-    pub(crate) fn visit_from(self, index: usize, order: Order, visit: impl FnMut(Entry<'_>) -> ControlFlow<()>) {
+    pub fn visit_from(self, index: usize, order: Order, visit: impl FnMut(Entry<'_>) -> ControlFlow<()>) {
         match self {
             ListRef::Packed(_) => _ = self.iter_from(index, order).try_for_each(visit),
             ListRef::Quick(list) => list.visit_from(index, order, visit),

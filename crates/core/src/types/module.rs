@@ -28,7 +28,7 @@ pub struct ModuleType {
 
 impl ModuleType {
     /// The registry entry of a module type. None for Redis's core types.
-    pub(crate) fn of(type_: Type) -> Option<ModuleType> {
+    pub fn of(type_: Type) -> Option<ModuleType> {
         match type_ {
             Type::VectorSet => Some(vectors::MODULE_TYPE),
             Type::Bloom => Some(sketch::module_type::<Bloom>()),
@@ -45,7 +45,7 @@ impl ModuleType {
 
     /// Finds the type that an RDB module ID names. None if the name is unknown, or the ID's encoding version is too
     /// new.
-    pub(crate) fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
+    pub fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
         let reads = |known: &ModuleType| {
             known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && version_of(rdb_id) <= known.version_max
         };

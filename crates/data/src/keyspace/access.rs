@@ -18,7 +18,7 @@ pub(super) struct Walk {
 
 impl Keyspace {
     /// Tracks accesses as this eviction policy requires. `lfu_decay_time` applies only to the LFU policies.
-    pub(crate) fn set_maxmemory_policy(&mut self, policy: MaxmemoryPolicy, lfu_decay_time: u32) {
+    pub fn set_maxmemory_policy(&mut self, policy: MaxmemoryPolicy, lfu_decay_time: u32) {
         use MaxmemoryPolicy::*;
         self.set_access(match policy {
             AllkeysLfu | VolatileLfu | AllkeysAdaptive => AccessPolicy::Lfu,

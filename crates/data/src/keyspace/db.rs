@@ -1,7 +1,6 @@
 //! One database as commands see it: lookups, which delete expired keys and record accesses, and the few functions that
 //! perform every change.
 
-use crate::prelude::*;
 use crate::storage::{EntryMut, EntryRef, NewValue, Type, Value};
 use crate::storage::{Object, OwnedEntry};
 
@@ -114,7 +113,7 @@ impl Db<'_> {
     }
 
     /// Records an access to a key for eviction, and has no other effect. An expired key is left alone.
-    pub(crate) fn note_access(&mut self, key: &[u8]) {
+    pub fn note_access(&mut self, key: &[u8]) {
         if self.view(key).is_some() {
             self.lookup_before_write(key);
         }
@@ -164,7 +163,7 @@ impl Db<'_> {
 
     /// Prefetches the keys of one command, so that their cache misses overlap. They are every `step`th of `arguments`.
     #[inline]
-    pub(crate) fn prefetch_keys(&self, arguments: &[&[u8]], step: usize) {
+    pub fn prefetch_keys(&self, arguments: &[&[u8]], step: usize) {
         /// A smaller table is likely to be in the CPU's cache.
         const TABLE_KEYS_MIN: usize = 50_000;
         /// Further keys would displace the first ones from that cache.
@@ -186,7 +185,7 @@ impl Db<'_> {
 
     /// Prefetches the fields or members of `key` that one command names. They are every `step`th of `arguments`.
     #[inline]
-    pub(crate) fn prefetch_elements(&self, key: &[u8], arguments: &[&[u8]], step: usize) {
+    pub fn prefetch_elements(&self, key: &[u8], arguments: &[&[u8]], step: usize) {
         /// Further elements would displace the first ones from the CPU's cache.
         const ELEMENTS_MAX: usize = 256;
         if arguments.len() > 3 * step
@@ -363,7 +362,7 @@ impl Db<'_> {
 
     /// Adds a key that does not exist.
     #[inline]
-    pub(crate) fn add(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>) -> EntryMut<'_> {
+    pub fn add(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, expire: Option<i64>) -> EntryMut<'_> {
         self.add_to_change(key, type_, value, expire).entry
     }
 
@@ -594,12 +593,12 @@ impl Db<'_> {
     }
 
     /// The cursor of SCAN for a position that `scan` has just returned.
-    pub(crate) fn encode_cursor(&mut self, position: u64) -> u64 {
+    pub fn encode_cursor(&mut self, position: u64) -> u64 {
         self.state().table().encode_cursor(position)
     }
 
     /// The position for a cursor of SCAN. None if it lies beyond the end of the table.
-    pub(crate) fn decode_cursor(&mut self, cursor: u64) -> Option<u64> {
+    pub fn decode_cursor(&mut self, cursor: u64) -> Option<u64> {
         self.state().table().decode_cursor(cursor)
     }
 

@@ -6,7 +6,6 @@
 use russet_core::internal::PassGain;
 use russet_timeseries::IndexEntry;
 
-use crate::prelude::*;
 use crate::storage::mover::Mover;
 use crate::storage::table::defrag::Unfinished;
 
@@ -84,12 +83,12 @@ impl Keyspace {
     }
 
     /// The number of keys that a pass visits.
-    pub(crate) fn defrag_key_count(&self) -> usize {
+    pub fn defrag_key_count(&self) -> usize {
         self.total_keys() + self.arrivals.dbs().map(|db| db.table().len()).sum::<usize>()
     }
 
     /// Ends the current pass, whether or not it is complete. The next call of `move_entries` starts at the first key.
-    pub(crate) fn end_defrag_pass(&mut self) -> PassGain {
+    pub fn end_defrag_pass(&mut self) -> PassGain {
         let defrag = &mut self.defrag;
         defrag.db = 0;
         defrag.cursor = 0;

@@ -11,7 +11,6 @@ use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
 use crate::config::MaxmemoryPolicy;
-use crate::prelude::*;
 use crate::storage::{EntryRef, Table};
 
 const POOL_SIZE: usize = 32;
@@ -246,18 +245,18 @@ impl Keyspace {
     }
 
     /// After `evict_one` has failed: is there an evictable key, which a later call will find?
-    pub(crate) fn is_searching_for_victim(&self) -> bool {
+    pub fn is_searching_for_victim(&self) -> bool {
         self.evict_pool.is_search_unfinished
     }
 
     /// Until `end_sparing`, the keys that the last writing request changed are evicted only if no others can be.
-    pub(crate) fn spare_last_writes(&mut self) {
+    pub fn spare_last_writes(&mut self) {
         self.evict_pool.spared.add_last_request();
     }
 
     /// Makes the spared keys ordinary candidates again.
     #[inline]
-    pub(crate) fn end_sparing(&mut self) {
+    pub fn end_sparing(&mut self) {
         self.evict_pool.spared.clear();
     }
 

@@ -6,7 +6,6 @@
 use super::db::is_due;
 use super::{Keyspace, OnDue};
 use crate::base::rng::Rng;
-use crate::prelude::*;
 
 /// `polled_next_due` runs twice in every turn. With more databases in use than this, it returns the time that cron or
 /// the last slice found, so a key with a very short TTL can be deleted one cron interval late.
@@ -27,7 +26,7 @@ impl Keyspace {
 
     /// Deletes up to `limit` expired keys, in a time proportional to `limit`. Returns their number, and whether no
     /// expired key is left.
-    pub(crate) fn active_expire_step(&mut self, limit: usize) -> (usize, bool) {
+    pub fn active_expire_step(&mut self, limit: usize) -> (usize, bool) {
         // A key has expired when its expiry time lies before `now`.
         let mut removed = 0;
         let last = self.now.0 - 1;
@@ -57,7 +56,7 @@ impl Keyspace {
 
     /// Like `next_due`, in constant time. With many databases, it can be late.
     #[inline]
-    pub(crate) fn polled_next_due(&self) -> Option<i64> {
+    pub fn polled_next_due(&self) -> Option<i64> {
         if self.occupied.0.len() <= POLLED_DATABASES_MAX {
             return self.next_due();
         }
@@ -65,7 +64,7 @@ impl Keyspace {
     }
 
     /// Estimates the share of the keys with an expiry that have expired but are not deleted yet.
-    pub(crate) fn expired_share(&self) -> f64 {
+    pub fn expired_share(&self) -> f64 {
         let mut rng = Rng::new(self.now.0 as u64);
         let mut expired = 0.0;
         let mut expiring = 0;

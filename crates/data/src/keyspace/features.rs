@@ -13,18 +13,18 @@ pub struct Features {
 
 impl Keyspace {
     #[inline]
-    pub(crate) fn features(&mut self) -> &mut Features {
+    pub fn features(&mut self) -> &mut Features {
         &mut self.features
     }
 
     /// Whether the running command is replayed from a master or an AOF.
     #[inline]
-    pub(crate) fn is_replaying(&self) -> bool {
+    pub fn is_replaying(&self) -> bool {
         self.policy.on_due == OnDue::Ignore && !self.features.is_import
     }
 
     /// The names of the features of Redis 8.12 that a snapshot would contain, as its header lists them.
-    pub(crate) fn redis_8_12_features(&self) -> Vec<&'static str> {
+    pub fn redis_8_12_features(&self) -> Vec<&'static str> {
         let features = [
             ("member-expiry", self.has_expiring_members()),
             ("blessed-keys", self.has_blessed_keys()),
@@ -34,22 +34,22 @@ impl Keyspace {
     }
 
     /// Would a snapshot contain a set with expiring members?
-    pub(crate) fn has_expiring_members(&self) -> bool {
+    pub fn has_expiring_members(&self) -> bool {
         self.dbs_with_arrivals().any(|db| db.expiring_sets() > 0)
     }
 
     /// Would a snapshot contain a blessed key?
-    pub(crate) fn has_blessed_keys(&self) -> bool {
+    pub fn has_blessed_keys(&self) -> bool {
         self.dbs_with_arrivals().any(|db| db.blessed(false) > 0)
     }
 
     /// Might a snapshot contain a count-min sketch with a `CELL_SIZE` other than the default?
-    pub(crate) fn has_sized_cells(&self) -> bool {
+    pub fn has_sized_cells(&self) -> bool {
         self.features.has_sized_cells
     }
 
     /// Would a snapshot contain a time series or suggestions?
-    pub(crate) fn has_series_or_suggestions(&self) -> bool {
+    pub fn has_series_or_suggestions(&self) -> bool {
         self.dbs_with_arrivals().any(|db| db.series_and_suggestions().count > 0)
     }
 
@@ -59,14 +59,14 @@ impl Keyspace {
     }
 
     /// The number of blessed keys in all databases.
-    pub(crate) fn blessed_keys(&self) -> usize {
+    pub fn blessed_keys(&self) -> usize {
         self.occupied.of(&self.dbs).map(|(_, db)| db.blessed(false)).sum()
     }
 }
 
 impl Db<'_> {
     /// Exempts an existing key from eviction, or ends that. The caller must report the change with `modified`.
-    pub(crate) fn set_blessed(&mut self, key: &[u8], is_blessed: bool) {
+    pub fn set_blessed(&mut self, key: &[u8], is_blessed: bool) {
         if let Some(mut found) = self.find_to_change(key) {
             found.set_blessed(is_blessed);
         }

@@ -5,7 +5,6 @@
 use russet_core::internal::subkey;
 
 use crate::base::time::UnixMillis;
-use crate::prelude::*;
 use crate::storage::{EntryMut, Type};
 use crate::types::hash::{self, next_field_expiry};
 
@@ -75,13 +74,13 @@ impl Db<'_> {
 
     /// Does any set of this database have expiring members?
     #[inline]
-    pub(crate) fn has_expiring_sets(&self) -> bool {
+    pub fn has_expiring_sets(&self) -> bool {
         self.keyspace.dbs[usize::from(self.index.0)].expiring_sets() > 0
     }
 
     /// Deletes the expired members of a set, if this server may. Otherwise the caller must skip them.
     #[inline]
-    pub(crate) fn expire_due_members(&mut self, key: &[u8]) {
+    pub fn expire_due_members(&mut self, key: &[u8]) {
         if self.has_expiring_sets() && self.peek(key).is_some_and(|entry| entry.value_type() == Type::Set) {
             self.expire_due_fields(key, usize::MAX);
         }
@@ -114,7 +113,7 @@ impl Db<'_> {
 impl Keyspace {
     /// Tells, by its index in `events.vanished`, whether a `Vanished::FieldExpired` is the member of a set.
     #[inline]
-    pub(crate) fn take_expired_members(&mut self) -> Vec<bool> {
+    pub fn take_expired_members(&mut self) -> Vec<bool> {
         std::mem::take(&mut self.expired_members)
     }
 

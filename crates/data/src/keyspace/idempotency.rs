@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use super::{Db, Keyspace, OnDue};
-use crate::prelude::*;
 use crate::storage::stream::Stream;
 use crate::storage::{EntryRef, Table, Type};
 use crate::types::stream;
@@ -66,7 +65,7 @@ impl IdempotentStreams {
 
 impl Db<'_> {
     /// Must be called after a command has added an idempotency record to the stream at `key`.
-    pub(crate) fn note_idempotency_record(&mut self, key: &[u8]) {
+    pub fn note_idempotency_record(&mut self, key: &[u8]) {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.dbs[usize::from(self.index.0)].idempotent_streams().hashes.insert(hash);
     }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use crate::base::hash::KeyOrder;
 use crate::base::slot::{SLOTS, Slot};
-use crate::prelude::*;
 use crate::search::Budget;
 use crate::search::catalog::{self, Catalog, Stamp};
 use crate::search::index::{DocId, Index};
@@ -291,7 +290,7 @@ impl Keyspace {
     }
 
     /// See `Index::retire`.
-    pub(crate) fn retire_document(&mut self, index: &[u8], doc: DocId) {
+    pub fn retire_document(&mut self, index: &[u8], doc: DocId) {
         if let Some(position) = self.indexes.catalog.position(index) {
             self.indexes.all[position].index.retire(doc);
         }

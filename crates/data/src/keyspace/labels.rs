@@ -5,7 +5,6 @@ use russet_core::internal::read_series;
 use russet_timeseries::{LabelIndex, Labels, Series};
 
 use super::Db;
-use crate::prelude::*;
 use crate::storage::{EntryMut, EntryRef, Type};
 use crate::types::module;
 
@@ -55,12 +54,12 @@ impl SeriesAndSuggestions {
 
 impl Db<'_> {
     /// Includes keys that have expired.
-    pub(crate) fn label_index(&self) -> &LabelIndex {
+    pub fn label_index(&self) -> &LabelIndex {
         &self.keyspace.dbs[usize::from(self.index.0)].series_and_suggestions().labels
     }
 
     /// Replaces the labels of a time series. The caller must report the change with `modified`.
-    pub(crate) fn set_labels(&mut self, key: &[u8], labels: Labels) {
+    pub fn set_labels(&mut self, key: &[u8], labels: Labels) {
         let Some(mut found) = self.find_to_change(key) else { return };
         let (entry, series_and_suggestions) = found.with_series_and_suggestions();
         if let Some(series) = module::write::<Series>(entry) {

@@ -9,7 +9,6 @@ use russet_core::internal::{contain_panic, flush_thread_cache};
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
-use crate::prelude::*;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value, alloc};
 
 use super::DbState;

@@ -1,6 +1,5 @@
 //! Inserts keys from a file or a master into their databases. Another thread has already built their entries.
 
-use crate::prelude::*;
 use crate::storage::{OwnedEntry, Table, Type};
 use crate::types::{module, stream};
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::base::account::Account;
-use crate::prelude::*;
 use crate::storage::{EntryCopies, EntryCopy, EntryRef, Value, alloc};
 
 use super::DbIndex;

@@ -14,7 +14,6 @@ use smallvec::SmallVec;
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::hash::HashSeed;
-use crate::prelude::*;
 use crate::storage::{Object, Shared, alloc};
 
 /// Keys whose holds have all been dropped are pruned only once at least this many keys are tracked.
@@ -170,7 +169,7 @@ impl Retention {
 
     /// Charges a string that no longer belongs to a key to `account`, until its other owners have dropped it. Call this
     /// only once per string.
-    pub(crate) fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
+    pub fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
         const HEADER_BYTES: usize = 32;
         let charge = self.ledger.charge(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
         string.mark_retained();

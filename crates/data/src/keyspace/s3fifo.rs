@@ -15,7 +15,6 @@
 use super::evict::{Candidate, offer};
 use super::{AccessPolicy, DbIndex, Keyspace, KeyspacePolicy, footprint, lru};
 use crate::base::time::UnixMillis;
-use crate::prelude::*;
 
 const USES: u32 = 3;
 const MAIN: u32 = 4;

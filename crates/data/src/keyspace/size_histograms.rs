@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use super::Keyspace;
-use crate::prelude::*;
 use crate::storage::{EntryRef, Type};
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;

@@ -114,7 +114,7 @@ impl Keyspace {
     }
 
     /// Takes the pieces that commands have filled since the last step of the scan.
-    pub(crate) fn take_slot_pieces(&mut self) -> Vec<SnapshotPiece> {
+    pub fn take_slot_pieces(&mut self) -> Vec<SnapshotPiece> {
         let walk = self.snapshot.as_mut().and_then(|snapshot| snapshot.slot.as_mut());
         walk.map(|walk| walk.pieces.take_full()).unwrap_or_default()
     }

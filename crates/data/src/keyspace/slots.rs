@@ -43,7 +43,7 @@ impl Keyspace {
     }
 
     /// Deletes the keys of a slot in all databases at a client's request, with a `del` event for each.
-    pub(crate) fn delete_slot(&mut self, slot: Slot, mut propagate: impl FnMut(DbIndex, &[u8])) {
+    pub fn delete_slot(&mut self, slot: Slot, mut propagate: impl FnMut(DbIndex, &[u8])) {
         self.leases.invalidate_slot(slot);
         while let Some((db, keys)) = self.delete_batch(slot) {
             for key in &keys {

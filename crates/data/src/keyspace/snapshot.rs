@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 
 use crate::base::account::{Account, Charge};
 use crate::base::pinned::PinnedDatabases;
-use crate::prelude::*;
 
 use super::key_scan::KeyScans;
 pub use super::piece::SnapshotPiece;
@@ -314,14 +313,14 @@ impl Keyspace {
     }
 
     /// Lets the copies in flight grow by `bytes`. Beyond that, a snapshot overflows.
-    pub(crate) fn allow_snapshot_growth(&mut self, bytes: usize) {
+    pub fn allow_snapshot_growth(&mut self, bytes: usize) {
         let in_flight = &self.snapshot_in_flight;
         let copies = in_flight.copies.load(Ordering::Relaxed);
         in_flight.copies_max.store(copies.saturating_add(bytes), Ordering::Relaxed);
     }
 
     /// Has the latest snapshot discarded its copies? It is then incomplete, and its owner must abort it.
-    pub(crate) fn has_snapshot_overflowed(&self) -> bool {
+    pub fn has_snapshot_overflowed(&self) -> bool {
         self.snapshot_in_flight.has_overflowed.load(Ordering::Relaxed)
     }
 

@@ -13,7 +13,6 @@ use super::labels::SeriesAndSuggestions;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
-use crate::prelude::*;
 use crate::storage::expiry::ExpiryIndex;
 use crate::storage::mover::Mover;
 use crate::storage::stream::Stream;

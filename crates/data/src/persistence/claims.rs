@@ -76,7 +76,7 @@ impl Claims {
     ///
     /// # Errors
     /// If another server has claimed the file.
-    pub(crate) fn claim_for_writer(&mut self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String> {
+    pub fn claim_for_writer(&mut self, claimant: Claimant<'_>) -> Result<Option<DeferredClaim>, String> {
         let lock_file = self.lock_file(Written::Rdb, claimant);
         let is_deferred = self.deferred.iter().any(|deferred| Arc::ptr_eq(deferred, &lock_file));
         if self.rdb.is_some() || (!is_deferred && lock_file.exists(claimant.disk)) {

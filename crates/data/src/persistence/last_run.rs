@@ -197,7 +197,7 @@ impl RunFiles {
 
     /// Adds to the record that a shutdown has begun. This may run after the record of the completed shutdown was
     /// written, whose meaning it does not change.
-    pub(crate) fn mark_stopping(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub fn mark_stopping(&self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.open_append(&self.record)?;
         append_all(&*file, format!("{STOPPING}\n").as_bytes())?;
         file.sync()

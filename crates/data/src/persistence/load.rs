@@ -97,7 +97,7 @@ impl RdbSource {
     }
 
     /// Lets `workers` decode the keys.
-    pub(crate) fn with_workers(mut self, workers: Option<Workers>) -> RdbSource {
+    pub fn with_workers(mut self, workers: Option<Workers>) -> RdbSource {
         self.workers = workers;
         self
     }

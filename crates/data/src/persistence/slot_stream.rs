@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::job::{Job, Progress, Received, Sleep, Wait, Wake, receive};
 use crate::keyspace::SnapshotPiece;
-use crate::prelude::*;
 use crate::storage::alloc;
 
 use super::aof::rewrite::CommandSink;

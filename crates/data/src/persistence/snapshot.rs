@@ -11,7 +11,6 @@ use crate::base::account::{Account, Charge, Ledger};
 use crate::base::disk::reason;
 use crate::base::job::{Job, Progress, Received, Sleep, Urgency, Wait, Wake, receive};
 use crate::keyspace::SnapshotPiece;
-use crate::prelude::*;
 use crate::storage::{Type, Value, alloc};
 
 /// A sink may buffer a string of up to this length. It passes longer ones on in chunks.
@@ -210,7 +209,7 @@ impl Snapshot {
     }
 
     /// Whether any piece waits for the writer, besides the one that it is writing.
-    pub(crate) fn has_queued_pieces(&self) -> bool {
+    pub fn has_queued_pieces(&self) -> bool {
         !self.shared.pieces().is_empty()
     }
 

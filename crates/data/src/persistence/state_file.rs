@@ -67,7 +67,7 @@ impl StateFile {
     }
 
     /// Adds this file to `reserves`, so that later versions can be written to a full disk.
-    pub(crate) fn reserve_space(&mut self, reserves: &Reserves, kind: StateKind) {
+    pub fn reserve_space(&mut self, reserves: &Reserves, kind: StateKind) {
         self.reserve = Some(reserves.of(kind, &self.path));
     }
 
@@ -104,7 +104,7 @@ impl StateFile {
     }
 
     /// The number of the file call in progress, if any.
-    pub(crate) fn current_call(&self) -> Option<u64> {
+    pub fn current_call(&self) -> Option<u64> {
         let is_in_flight = self.is_written(self.ordered).is_none();
         is_in_flight.then(|| self.results.calls.current())
     }

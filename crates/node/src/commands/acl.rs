@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use crate::prelude::*;
 use russet_server::internal::{check_user, external_users, load_acl_file, next_start, role_text};
 
 use crate::acl::selector::Selector;

@@ -4,7 +4,6 @@ use russet_server::internal::{external_users, next_start};
 
 use super::acl::{permission_fields, write_permissions};
 use crate::base::shown::shown;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, permission};
 use crate::spec::*;

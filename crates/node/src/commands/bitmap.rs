@@ -10,7 +10,6 @@ use russet_protocols::internal::Feature;
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -13,7 +13,6 @@ use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
 use crate::persistence::rdb::{VERSION_VALKEY, code, decode, encode, module, sliced_dump, version_of};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};

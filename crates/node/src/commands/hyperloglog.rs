@@ -6,7 +6,6 @@ use russet_core::internal::{dense_hyperloglog, merge_hyperloglog, raise_hyperlog
 
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

@@ -9,7 +9,6 @@ use crate::base::number::parse_u64;
 use crate::base::shown::shown;
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
-use crate::prelude::*;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Stay;
 use crate::server::proxy::{Condition, Guard, PROTOCOL_VERSION};

@@ -7,7 +7,6 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
-use crate::prelude::*;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;

@@ -6,7 +6,6 @@ use russet_protocols::internal::Feature;
 use crate::base::number;
 use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;

@@ -5,7 +5,6 @@ use russet_protocols::internal::Feature;
 
 use crate::base::number::{format_f64, parse_f64, parse_i64};
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -8,7 +8,6 @@ use russet_core::internal::subkey;
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
 use crate::keyspace::db::is_due;
-use crate::prelude::*;
 use crate::storage::dict::FieldRef;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value};

@@ -8,7 +8,6 @@ use russet_server::internal::{disk_stall, failback_facts, reconnect};
 
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
-use crate::prelude::*;
 use crate::server::client::wake;
 use crate::server::{Action, ClientIndex, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};

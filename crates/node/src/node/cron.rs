@@ -7,7 +7,6 @@ use crate::base::account::{Account, Charge};
 use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
-use crate::prelude::*;
 use crate::server::client::tracking;
 use crate::server::metrics::history;
 use crate::server::{ClientFlags, ClientIndex, Server};

@@ -5,7 +5,6 @@
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
-use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::tracking;
 use crate::server::overload::Lane;

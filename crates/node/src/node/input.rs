@@ -7,7 +7,6 @@ use russet_server::internal::uploads;
 use smallvec::SmallVec;
 
 use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, unblock};
-use crate::prelude::*;
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
 use crate::server::client::Partial;

@@ -9,7 +9,6 @@ use russet_server::internal::task::{self, SearchContext};
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
-use crate::prelude::*;
 use crate::server::proxy::{Proxy, View};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;

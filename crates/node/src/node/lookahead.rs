@@ -7,7 +7,6 @@
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::backpressure;
-use crate::prelude::*;
 use crate::server::client::Partial;
 use crate::server::{ClientFlags, ClientIndex};
 

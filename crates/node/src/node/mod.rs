@@ -38,7 +38,6 @@ use crate::dispatch::{compression, deliver, memory, script, unblock};
 use crate::keyspace::Keyspace;
 use crate::keyspace::lazyfree::Waste;
 use crate::persistence::Persistence;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::apply::apply_config;
 use crate::server::client::tracking;

@@ -9,7 +9,6 @@ use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
 use super::request_class::{self, Class};
 use crate::base::time::MonoTime;
 use crate::dispatch::memory;
-use crate::prelude::*;
 use crate::resp::Parser;
 use crate::server::client::QueuedRead;
 use crate::server::client::blocking::TimeoutReply;

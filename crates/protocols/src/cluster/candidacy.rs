@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Records that the master refuses to sync this replica, because their `cluster-pinned-databases` differ.
-    pub(crate) fn note_pinning_conflict(&mut self) {
+    pub fn note_pinning_conflict(&mut self) {
         self.candidacy.is_refused = true;
     }
 

@@ -13,7 +13,7 @@ use crate::base::time::{MonoTime, Now};
 
 impl Cluster {
     /// Calls `claim_slots`, unless this master may have been replaced. Returns whether it did.
-    pub(crate) fn try_claim_slots(&mut self, now: Now, slots: &SlotSet) -> bool {
+    pub fn try_claim_slots(&mut self, now: Now, slots: &SlotSet) -> bool {
         let is_allowed = self.may_raise_epoch(now);
         if is_allowed {
             self.claim_slots(now, slots);
@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// Calls `renew_claim`, unless this master may have been replaced. Returns whether it did.
-    pub(crate) fn try_renew_claim(&mut self, now: Now) -> bool {
+    pub fn try_renew_claim(&mut self, now: Now) -> bool {
         let is_allowed = self.may_raise_epoch(now);
         if is_allowed {
             self.renew_claim(now);
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// Like `take_slots_back`, but also fails if this master may have been replaced.
-    pub(crate) fn try_take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
+    pub fn try_take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.may_raise_epoch(now) && self.take_slots_back(now, asked)
     }
 
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Returns true once after `claim_slots`. The server must then pause writes until the claim is saved: the former
     /// owner takes the slots back if it hears no claim.
-    pub(crate) fn take_import_claim(&mut self) -> bool {
+    pub fn take_import_claim(&mut self) -> bool {
         std::mem::take(&mut self.has_import_claim)
     }
 

@@ -90,7 +90,7 @@ impl Election {
 
 impl Cluster {
     /// Is this a replica in a manual failover or an election, or one that suspects its master?
-    pub(crate) fn may_replace_master(&self) -> bool {
+    pub fn may_replace_master(&self) -> bool {
         let is_suspected =
             self.master_node().is_some_and(|master| master.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL)));
         is_suspected || self.manual.is_replica() || !matches!(self.election.phase, Phase::Idle)
@@ -303,12 +303,12 @@ impl Cluster {
 
     /// Records whether any packet waits for nodes.conf. A candidate's vote requests are the last of its packets to
     /// wait.
-    pub(crate) fn note_held_packets(&mut self, has_held_packets: bool) {
+    pub fn note_held_packets(&mut self, has_held_packets: bool) {
         self.election.are_requests_held = has_held_packets;
     }
 
     /// Is this a master with slots for which the other masters could elect a replica?
-    pub(crate) fn is_replaceable(&self) -> bool {
+    pub fn is_replaceable(&self) -> bool {
         let has_majority_without_me = self.nodes.voter_count() > self.nodes.quorum();
         self.nodes.myself().is_voter() && has_majority_without_me && self.has_candidate()
     }

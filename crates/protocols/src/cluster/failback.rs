@@ -147,7 +147,7 @@ struct MasterEvent {
 
 impl Cluster {
     /// The node to which this master is going to return its role.
-    pub(crate) fn failback_target(&self) -> Option<NodeId> {
+    pub fn failback_target(&self) -> Option<NodeId> {
         Some(self.nodes.get(self.failback.former?.key)?.id)
     }
 
@@ -165,12 +165,12 @@ impl Cluster {
 
     /// Was this node's latest promotion or demotion caused by a restart or a failback? Redis changes roles only at an
     /// operator's request or after the node timeout.
-    pub(crate) fn is_role_change_unasked(&self) -> bool {
+    pub fn is_role_change_unasked(&self) -> bool {
         self.failback.is_role_change_unasked
     }
 
     /// Advances the failback; called periodically.
-    pub(crate) fn step_failback(&mut self, now: Now, facts: FailbackFacts) {
+    pub fn step_failback(&mut self, now: Now, facts: FailbackFacts) {
         self.now = now;
         self.failback.is_disabled = !facts.is_enabled;
         self.failback.is_transferring = facts.is_transferring;

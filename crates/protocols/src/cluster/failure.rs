@@ -60,7 +60,7 @@ impl Absence {
 
 impl Cluster {
     /// Records whether the server holds all packets. They may arrive much later, so they report no failure meanwhile.
-    pub(crate) fn set_silent(&mut self, now: MonoTime, is_silent: bool) {
+    pub fn set_silent(&mut self, now: MonoTime, is_silent: bool) {
         if self.absence.is_silent {
             self.absence.ended = now;
         } else if is_silent {

@@ -173,7 +173,7 @@ impl ManualFailover {
 
 impl Cluster {
     /// The former master, if this node had its complete replication stream when it was last promoted.
-    pub(crate) fn predecessor(&self) -> Option<NodeId> {
+    pub fn predecessor(&self) -> Option<NodeId> {
         self.manual.predecessor
     }
 
@@ -456,7 +456,7 @@ impl Cluster {
     }
 
     /// Records that no concession waits any longer. Returns whether one did, in which case its pause must be lifted.
-    pub(crate) fn end_concession(&mut self) -> bool {
+    pub fn end_concession(&mut self) -> bool {
         self.manual.conceding_until.take().is_some()
     }
 }

@@ -437,7 +437,7 @@ impl Cluster {
     }
 
     #[inline]
-    pub(crate) fn has_output(&self) -> bool {
+    pub fn has_output(&self) -> bool {
         !self.outputs.is_empty()
     }
 

@@ -314,7 +314,7 @@ impl Node {
     }
 
     /// The ID of the node's process, if it runs Russet and has been heard.
-    pub(crate) fn run_id(&self) -> Option<RunId> {
+    pub fn run_id(&self) -> Option<RunId> {
         self.process.status.run
     }
 

@@ -124,7 +124,7 @@ impl Cluster {
     }
 
     /// Must this master keep its keys in a slot of another master, which may have released the slot to this shard?
-    pub(crate) fn awaits_release(&self, slot: Slot) -> bool {
+    pub fn awaits_release(&self, slot: Slot) -> bool {
         self.pending_assignments.contains_key(&slot)
     }
 

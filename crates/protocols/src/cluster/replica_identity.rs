@@ -18,12 +18,12 @@ pub struct ReplicaIdentity<'a> {
 
 impl Cluster {
     /// Does this master have a replica that has data, and could be elected? It need not be connected.
-    pub(crate) fn has_candidate(&self) -> bool {
+    pub fn has_candidate(&self) -> bool {
         self.nodes.replicas_of(MYSELF).any(|(key, node)| is_electable(node) && !self.is_loading(key))
     }
 
     /// Could this replica be elected once it has synced? If several nodes match, that must hold for all of them.
-    pub(crate) fn is_candidate(&self, replica: ReplicaIdentity<'_>) -> bool {
+    pub fn is_candidate(&self, replica: ReplicaIdentity<'_>) -> bool {
         let nodes = self.nodes_matching(replica);
         !nodes.is_empty() && nodes.into_iter().all(is_electable)
     }

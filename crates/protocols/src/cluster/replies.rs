@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// The part of `links_memory` that is unsent output. It takes constant time.
-    pub(crate) fn unsent_bytes(&self) -> usize {
+    pub fn unsent_bytes(&self) -> usize {
         self.links.unsent_bytes
     }
 

@@ -82,14 +82,14 @@ impl Cluster {
     }
 
     /// Lets the failover that `hand_over` has started wait for those of other masters, for at most this time.
-    pub(crate) fn queue_shutdown_failover(&mut self, queue_us_max: u64) {
+    pub fn queue_shutdown_failover(&mut self, queue_us_max: u64) {
         if let Some(failover) = &mut self.manual.shutdown_failover {
             failover.queue_us_max = queue_us_max;
         }
     }
 
     /// Makes the failover that `hand_over` has started permanent: no failback follows.
-    pub(crate) fn forgo_failback(&mut self) {
+    pub fn forgo_failback(&mut self) {
         if let Some(failover) = &mut self.manual.shutdown_failover {
             failover.is_final = true;
         }
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Could a winner still need this node's concession, including one that only waits for nodes.conf?
-    pub(crate) fn may_have_to_concede(&self) -> bool {
+    pub fn may_have_to_concede(&self) -> bool {
         self.has_connected_candidate() || self.is_conceding()
     }
 

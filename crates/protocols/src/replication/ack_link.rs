@@ -97,7 +97,7 @@ impl AckLink {
 
     /// The batches of access hints that `handle_received` has found. They identify the keys in use on the master, so
     /// that this replica does not evict them after a promotion.
-    pub(crate) fn take_access_hints(&mut self) -> Vec<Vec<u8>> {
+    pub fn take_access_hints(&mut self) -> Vec<Vec<u8>> {
         std::mem::take(&mut self.access_hints)
     }
 

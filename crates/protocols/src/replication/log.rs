@@ -16,7 +16,6 @@ use russet_core::internal::{Content, TempFile, contain_panic};
 
 use crate::base::commit::ReplOffset;
 use crate::base::disk::Disk;
-use crate::prelude::*;
 
 use super::features::{FeatureSet, LastUses};
 use super::temp_file::{DiskQueue, ReadBack};
@@ -166,14 +165,14 @@ impl Log {
 
     /// Records that the writes which end at the offset `end` use these features. Call it before they can be sent.
     #[inline]
-    pub(crate) fn record_features(&mut self, features: FeatureSet, end: ReplOffset) {
+    pub fn record_features(&mut self, features: FeatureSet, end: ReplOffset) {
         if !features.is_empty() {
             self.last_uses.record(features, end);
         }
     }
 
     /// The features that a replica needs in order to apply the log after `offset`.
-    pub(crate) fn features_after(&self, offset: ReplOffset) -> FeatureSet {
+    pub fn features_after(&self, offset: ReplOffset) -> FeatureSet {
         self.last_uses.after(offset)
     }
 

@@ -288,12 +288,12 @@ impl Master {
     }
 
     /// Did the master refuse the last handshake because of `cluster-pinned-databases`?
-    pub(crate) fn has_pinning_conflict(&self) -> bool {
+    pub fn has_pinning_conflict(&self) -> bool {
         self.has_pinning_conflict
     }
 
     /// Chooses whether the next handshake asks for an uncompressed snapshot.
-    pub(crate) fn set_loads_directly(&mut self, loads_directly: bool) {
+    pub fn set_loads_directly(&mut self, loads_directly: bool) {
         self.loads_directly = loads_directly;
     }
 

@@ -209,25 +209,25 @@ impl Replication {
     }
 
     /// The budget of all spill files. Replies use what replication leaves.
-    pub(crate) fn disk_budget(&self) -> &Arc<DiskBudget> {
+    pub fn disk_budget(&self) -> &Arc<DiskBudget> {
         &self.disk_budget
     }
 
-    pub(crate) fn compression_stats(&self) -> CompressionStats {
+    pub fn compression_stats(&self) -> CompressionStats {
         self.compression_stats
     }
 
-    pub(crate) fn reset_compression_stats(&mut self) {
+    pub fn reset_compression_stats(&mut self) {
         self.compression_stats = CompressionStats::default();
     }
 
     /// The replicas, and the counters of the frames that are sent to them.
-    pub(crate) fn replicas_and_traffic(&mut self) -> (&mut Replicas, &mut Traffic) {
+    pub fn replicas_and_traffic(&mut self) -> (&mut Replicas, &mut Traffic) {
         (&mut self.replicas, &mut self.compression_stats.output)
     }
 
     /// Decodes and counts the next frame from the master. See `Master::decode_frame`.
-    pub(crate) fn decode_frame(&mut self, steps: &mut Vec<Step>) -> Result<usize, BadFrame> {
+    pub fn decode_frame(&mut self, steps: &mut Vec<Step>) -> Result<usize, BadFrame> {
         let Some(master) = &mut self.master else { return Ok(0) };
         master.decode_frame(&mut self.compression_stats.input, steps)
     }

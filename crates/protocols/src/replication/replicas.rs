@@ -202,21 +202,21 @@ impl Replica {
     }
 
     /// Does the replica accept access hints on its acknowledgement link?
-    pub(crate) fn capa_access_hints(&self) -> bool {
+    pub fn capa_access_hints(&self) -> bool {
         self.capa_access_hints
     }
 
-    pub(crate) fn set_capa_access_hints(&mut self) {
+    pub fn set_capa_access_hints(&mut self) {
         self.capa_access_hints = true;
     }
 
     /// Records `REPLCONF capa redis-8.12`: the replica can apply the data features of that Redis version.
-    pub(crate) fn set_capa_redis_8_12(&mut self) {
+    pub fn set_capa_redis_8_12(&mut self) {
         self.capa_redis_8_12 = true;
     }
 
     /// Records `REPLCONF capa timeseries`.
-    pub(crate) fn set_capa_timeseries(&mut self) {
+    pub fn set_capa_timeseries(&mut self) {
         self.capa_timeseries = true;
     }
 
@@ -225,7 +225,7 @@ impl Replica {
     ///
     /// Redis announces neither its version nor its modules. It counts as the oldest release that fits its handshake and
     /// `assumed_rdb_version`, and the modules are assumed to be loaded.
-    pub(crate) fn assess_features(&self, assumed_rdb_version: i32) -> Option<FeatureSet> {
+    pub fn assess_features(&self, assumed_rdb_version: i32) -> Option<FeatureSet> {
         let is_snapshot_only = self.rdb_only || matches!(self.channel, Channel::Snapshot(_));
         // A server uses SYNC only after PSYNC has failed. Unlike `redis-cli --replica`, it has then announced PSYNC2.
         let is_tool = self.uses_sync && !self.capa_psync2;
@@ -251,17 +251,17 @@ impl Replica {
     }
 
     /// The recorded result of `assess_features`. None until a request for a sync is accepted.
-    pub(crate) fn missing_features(&self) -> Option<FeatureSet> {
+    pub fn missing_features(&self) -> Option<FeatureSet> {
         self.missing_features
     }
 
-    pub(crate) fn set_missing_features(&mut self, missing: Option<FeatureSet>) {
+    pub fn set_missing_features(&mut self, missing: Option<FeatureSet>) {
         self.missing_features = missing;
     }
 
     /// The features that the replica lacks, and that its unsent part of `log` uses. Nothing may be sent to the replica
     /// unless this set is empty.
-    pub(crate) fn blocking_features(&self, log: &Log) -> FeatureSet {
+    pub fn blocking_features(&self, log: &Log) -> FeatureSet {
         let Some(missing) = self.missing_features else { return FeatureSet::EMPTY };
         if missing.is_empty() {
             return FeatureSet::EMPTY;
@@ -276,41 +276,39 @@ impl Replica {
     }
 
     /// Has the replica asked for an uncompressed snapshot?
-    pub(crate) fn rdb_no_compress(&self) -> bool {
+    pub fn rdb_no_compress(&self) -> bool {
         self.rdb_no_compress
     }
 
     /// Records `REPLCONF rdb-no-compress`.
-    pub(crate) fn set_rdb_no_compress(&mut self, rdb_no_compress: bool) {
+    pub fn set_rdb_no_compress(&mut self, rdb_no_compress: bool) {
         self.rdb_no_compress = rdb_no_compress;
     }
 
     /// Accepts the replica's offer of compression, unless its sync has already been requested.
-    pub(crate) fn enable_compression(&mut self) {
+    pub fn enable_compression(&mut self) {
         if !self.is_attached() {
             self.compression = Some(Box::default());
         }
     }
 
     /// Reverts `enable_compression`, before the acceptance has been sent.
-    pub(crate) fn disable_compression(&mut self) {
+    pub fn disable_compression(&mut self) {
         self.compression = None;
     }
 
     /// None on a plain connection.
     #[inline]
-    pub(crate) fn compression(&self) -> Option<&Sender> {
+    pub fn compression(&self) -> Option<&Sender> {
         self.compression.as_deref()
     }
 
-    pub(crate) fn compression_mut(&mut self) -> Option<&mut Sender> {
+    pub fn compression_mut(&mut self) -> Option<&mut Sender> {
         self.compression.as_deref_mut()
     }
 
     /// The running transfer of a snapshot, and its compressor if the connection is compressed.
-    pub(crate) fn transfer_and_compressor(
-        &mut self,
-    ) -> Option<(&mut SnapshotTransfer, Option<&mut SnapshotCompressor>)> {
+    pub fn transfer_and_compressor(&mut self) -> Option<(&mut SnapshotTransfer, Option<&mut SnapshotCompressor>)> {
         let Stage::Snapshot(transfer) = &mut self.stage else { return None };
         let compressor = self.compression.as_mut().and_then(|sender| sender.snapshot.as_mut());
         Some((transfer, compressor))
@@ -473,7 +471,7 @@ impl Replicas {
     /// Widens the send windows if the bytes that were logged since the last call may be one long command or
     /// transaction.
     #[inline]
-    pub(crate) fn fit_windows(&mut self, log: &Log) {
+    pub fn fit_windows(&mut self, log: &Log) {
         // The log may have been trimmed, or replaced by that of another history.
         let is_still_logged = log.start() < self.wide_window.until && self.wide_window.until <= log.end();
         if !is_still_logged {

@@ -14,7 +14,6 @@ use russet_core::internal::{Content, TempFile};
 
 use crate::base::disk::{Disk, reason};
 use crate::base::log;
-use crate::prelude::*;
 use crate::storage::Shared;
 use crate::storage::alloc::good_size;
 

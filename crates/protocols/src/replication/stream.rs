@@ -246,12 +246,12 @@ impl Stream {
     }
 
     /// The unforwarded bytes up to `end`.
-    pub(crate) fn applied(&self, end: usize) -> &[u8] {
+    pub fn applied(&self, end: usize) -> &[u8] {
         &self.bytes[self.done..end]
     }
 
     /// Like `forget`, but returns the bytes in their own buffer. It copies the rest, so it suits a huge command.
-    pub(crate) fn take_applied(&mut self, end: usize) -> Vec<u8> {
+    pub fn take_applied(&mut self, end: usize) -> Vec<u8> {
         let rest = self.bytes.split_off(end);
         let mut applied = std::mem::replace(&mut self.bytes, rest);
         applied.drain(..std::mem::take(&mut self.done));

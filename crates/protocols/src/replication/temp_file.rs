@@ -32,7 +32,7 @@ impl DiskQueue {
     }
 
     /// Like `new`, within a budget that other files share.
-    pub(crate) fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
+    pub fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
         let (sender, receiver) = channel();
         let budget = disk_budget.replication.clone();
         (Arc::new(DiskQueue { sender, wake, disk_budget, budget }), DiskWorker(receiver))

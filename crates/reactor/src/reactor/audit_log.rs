@@ -17,7 +17,6 @@ use super::{logging, threads};
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
-use crate::prelude::*;
 use crate::server::Server;
 
 const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };

@@ -21,7 +21,6 @@ use crate::base::sha;
 use crate::config::file::{self, ConfigFiles, LoadError, Role, Sources};
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
-use crate::prelude::*;
 use crate::server::apply::warn_of_shutdown_flags;
 use crate::server::{Identity, REDIS_VERSION};
 

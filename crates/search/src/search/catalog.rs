@@ -267,17 +267,17 @@ impl Catalog {
     }
 
     /// The extension of the index with this name.
-    pub(crate) fn extension(&self, index: &[u8]) -> &Arc<Extension> {
+    pub fn extension(&self, index: &[u8]) -> &Arc<Extension> {
         self.extensions.get(index).unwrap_or(&NO_EXTENSION)
     }
 
-    pub(crate) fn has_dictionaries(&self) -> bool {
+    pub fn has_dictionaries(&self) -> bool {
         !self.dictionaries.is_empty()
     }
 
     /// Like `apply`, for synonyms and dictionaries. Returns the number of changed words. After a failed change of
     /// synonyms, the catalog must be discarded.
-    pub(crate) fn change_words(&mut self, change: WordChange, mut args: &[&[u8]]) -> Result<usize, CommandError> {
+    pub fn change_words(&mut self, change: WordChange, mut args: &[&[u8]]) -> Result<usize, CommandError> {
         let name = take_value(&mut args, change.command())?;
         let mut count = 0;
         if change == WordChange::Synonyms {
@@ -304,7 +304,7 @@ impl Catalog {
     }
 
     /// Adds the indexes and aliases of `other` whose names are unused.
-    pub(crate) fn import(&mut self, other: &Catalog) {
+    pub fn import(&mut self, other: &Catalog) {
         for Definition { schema, aliases } in &other.definitions {
             if self.find(&schema.name).is_ok() {
                 continue;
@@ -320,7 +320,7 @@ impl Catalog {
     }
 
     /// Names a feature that release 0.3.0 lacks, if the commands since `older` use one.
-    pub(crate) fn newer_feature(&self, older: &Catalog) -> Option<&'static str> {
+    pub fn newer_feature(&self, older: &Catalog) -> Option<&'static str> {
         let feature = |(name, new): (&Vec<u8>, &Arc<Extension>)| match older.extension(name) {
             old if new.vectors != old.vectors => Some("SVS-VAMANA or COMPRESSION"),
             old if !new.reads_like(old) => Some("LANGUAGE_FIELD or PAYLOAD_FIELD"),
@@ -331,7 +331,7 @@ impl Catalog {
 
     /// One record for each field with `VectorOptions`: its number and its arguments, separated by spaces, then a line
     /// feed and the name of its index. RDB files contain these records.
-    pub(crate) fn vector_option_records(&self) -> Vec<Vec<u8>> {
+    pub fn vector_option_records(&self) -> Vec<Vec<u8>> {
         let mut records = Vec::new();
         for Definition { schema, .. } in &self.definitions {
             for (&id, &options) in &self.extension(&schema.name).vectors {
@@ -345,7 +345,7 @@ impl Catalog {
     }
 
     /// Applies one of `vector_option_records`. A record that does not describe an existing field is ignored.
-    pub(crate) fn restore_vector_options(&mut self, record: &[u8]) {
+    pub fn restore_vector_options(&mut self, record: &[u8]) {
         let Some((line, [_, name @ ..])) = memchr::memchr(b'\n', record).map(|at| record.split_at(at)) else { return };
         let words: Vec<_> = line.split(|byte| *byte == b' ').take(64).collect();
         let (Some(id), Ok((spec, options))) = (parse_count(words[0]), parse_vector(&mut &words[1..])) else { return };

@@ -63,21 +63,21 @@ pub fn role_text(role: &User) -> Vec<u8> {
 
 impl Acl {
     /// All roles in order of their names.
-    pub(crate) fn roles(&self) -> Vec<&User> {
+    pub fn roles(&self) -> Vec<&User> {
         self.roles.values().collect()
     }
 
-    pub(crate) fn role(&self, name: &[u8]) -> Option<&User> {
+    pub fn role(&self, name: &[u8]) -> Option<&User> {
         self.roles.get(name)
     }
 
     /// The names of the users that have this role.
-    pub(crate) fn users_of_role(&self, name: &[u8]) -> Vec<&[u8]> {
+    pub fn users_of_role(&self, name: &[u8]) -> Vec<&[u8]> {
         self.users().filter(|user| user.role_names().contains(&name)).map(|user| &user.name[..]).collect()
     }
 
     /// Creates a role or adds rules to it, atomically.
-    pub(crate) fn set_role(&mut self, name: &[u8], rules: &[&[u8]], new: NewChannels) -> Result<(), String> {
+    pub fn set_role(&mut self, name: &[u8], rules: &[&[u8]], new: NewChannels) -> Result<(), String> {
         let role = self.roles.get(name).cloned().map_or_else(|| new_role(name, &self.catalog, new), Ok)?;
         let role = parse_role(role, rules, &self.catalog, new)?;
         for copy in self.users.values_mut().flat_map(|user| &mut user.root.roles).filter(|copy| copy.name == name) {
@@ -88,7 +88,7 @@ impl Acl {
     }
 
     /// Removes a role that no user has. Returns whether it existed.
-    pub(crate) fn remove_role(&mut self, name: &[u8]) -> bool {
+    pub fn remove_role(&mut self, name: &[u8]) -> bool {
         self.roles.remove(name).is_some()
     }
 }

@@ -99,7 +99,7 @@ impl User {
     }
 
     /// The names of the user's roles.
-    pub(crate) fn role_names(&self) -> Vec<&[u8]> {
+    pub fn role_names(&self) -> Vec<&[u8]> {
         self.root.roles.iter().map(|role| &role.name[..]).collect()
     }
 

@@ -2,7 +2,6 @@
 
 use crate::acl::Context;
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};

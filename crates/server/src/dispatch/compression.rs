@@ -8,7 +8,6 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
 use crate::keyspace::evict::EvictionPolicy;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::server::memory::UNLIMITED;
 use crate::storage::alloc;

@@ -2,7 +2,6 @@
 
 use super::defrag_thresholds::{Limits, Thresholds, wasted_bytes};
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::server::paid_defrag::Pages;
 use crate::storage::alloc;

@@ -6,7 +6,6 @@ use russet_core::internal::UNLINK_MOVED;
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
-use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::client::blocking::Blocking;
 pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};

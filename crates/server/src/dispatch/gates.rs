@@ -4,7 +4,6 @@
 use crate::acl::Context;
 use crate::base::log;
 use crate::config::ProtectedFrom;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};

@@ -14,7 +14,6 @@ use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
 use crate::keyspace::evict::EvictionPolicy;
-use crate::prelude::*;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::memory::Memory;
 use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};

@@ -5,7 +5,6 @@ use super::gates::Verdict;
 use super::redirect::Refusal;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::Cluster;
-use crate::prelude::*;
 use crate::resp::{CommandError, Proto, Reply};
 use crate::server::proxy::{self, Condition, Proxy, REFUSAL_MARKER, Route};
 use crate::server::scripting::Running;

@@ -3,7 +3,6 @@
 use crate::base::shown::shown;
 use crate::keyspace::Keyspace;
 use crate::keyspace::load::OnExisting;
-use crate::prelude::*;
 use crate::scripting::engine::Registration;
 use crate::scripting::functions::{library_of, parse_metadata};
 use crate::scripting::{End, Engine, Kind, Libraries, Step};

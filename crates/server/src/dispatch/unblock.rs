@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use crate::base::time::MonoTime;
 use crate::keyspace::db::is_due;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::prelude::*;
 use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};

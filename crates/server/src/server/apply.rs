@@ -6,7 +6,6 @@ use crate::config::AppendFsync;
 use crate::config::{Config, ShutdownFlags};
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::{AofState, Trust};
-use crate::prelude::*;
 use crate::types::compression::Thresholds;
 
 use super::{Server, permission};

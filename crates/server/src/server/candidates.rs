@@ -4,7 +4,6 @@ use russet_protocols::internal::ReplicaIdentity;
 
 use super::{ClientId, Server};
 use crate::cluster::node::NodeId;
-use crate::prelude::*;
 use crate::replication::replicas::Replica;
 
 impl Server {

@@ -7,7 +7,6 @@ use crate::acl::User;
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, KeyFilter, OnDue};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 
@@ -54,12 +53,12 @@ impl DataContext<'_> {
     ///
     /// # Errors
     /// If a replica lacks the feature.
-    pub(crate) fn check_replicas(&self, feature: Feature, subject: &str) -> Result<(), CommandError> {
+    pub fn check_replicas(&self, feature: Feature, subject: &str) -> Result<(), CommandError> {
         self.older_replicas.check(feature, subject)
     }
 
     /// Does a replica lack `feature`?
-    pub(crate) fn has_replica_without(&self, feature: Feature) -> bool {
+    pub fn has_replica_without(&self, feature: Feature) -> bool {
         self.older_replicas.known.values().any(|replica| replica.missing.contains(feature))
     }
 

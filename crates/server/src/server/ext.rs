@@ -14,7 +14,6 @@ use crate::base::account::Charge;
 use crate::base::time::{MonoTime, UnixMillis};
 use crate::cluster::node::{NodeFlags, NodeId};
 use crate::keyspace::Keyspace;
-use crate::prelude::*;
 use crate::replication::replicas::Replica;
 use crate::resp::output::Mark;
 use crate::storage::Shared;
@@ -96,17 +95,17 @@ pub struct ExtStats {
 
 impl Server {
     #[inline]
-    pub(crate) fn ext(&self) -> &ServerExt {
+    pub fn ext(&self) -> &ServerExt {
         &self.metrics.ext
     }
 
     #[inline]
-    pub(crate) fn ext_mut(&mut self) -> &mut ServerExt {
+    pub fn ext_mut(&mut self) -> &mut ServerExt {
         &mut self.metrics.ext
     }
 
     /// Resets the counters that `Stats` lacks.
-    pub(crate) fn reset_ext_stats(&mut self) {
+    pub fn reset_ext_stats(&mut self) {
         self.ext_mut().stats = ExtStats::default();
         self.replication.reset_compression_stats();
         self.metrics.commandlog.slow.totals = Default::default();
@@ -134,7 +133,7 @@ impl Server {
     }
 
     /// Raises the peak of the memory usage to `used`.
-    pub(crate) fn note_used_memory(&mut self, used: usize) {
+    pub fn note_used_memory(&mut self, used: usize) {
         if used > self.stats.peak_memory {
             self.stats.peak_memory = used;
             self.ext_mut().peak_memory_time = self.now.unix().seconds();

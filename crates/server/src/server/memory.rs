@@ -14,7 +14,6 @@ use russet_core::internal::{Spill, thread_allocated_bytes};
 
 use crate::base::account::Account;
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::replication::log;
 use crate::resp::Output;
 use crate::storage::alloc;
@@ -193,13 +192,13 @@ impl Memory {
     }
 
     /// Allows a connection's output to spill unsent replies to the files of `spill`.
-    pub(crate) fn allow_spill(&self, out: &mut Output) {
+    pub fn allow_spill(&self, out: &mut Output) {
         self.spill.attach(out);
     }
 
     /// The allocator's total up to which nothing has to be evicted, whatever the accounts hold.
     #[inline]
-    pub(crate) fn certainly_safe_bytes(&self) -> usize {
+    pub fn certainly_safe_bytes(&self) -> usize {
         self.data_limit.saturating_sub(self.pressure.copy_shortfall)
     }
 

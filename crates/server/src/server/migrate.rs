@@ -171,7 +171,7 @@ impl Migrations {
     }
 
     /// Records that the connection with this link number has written more bytes.
-    pub(crate) fn note_written(&mut self, number: u64, bytes: usize) {
+    pub fn note_written(&mut self, number: u64, bytes: usize) {
         if let Some(output) = self.unsent.get_mut(&number) {
             output.advance(bytes);
         }

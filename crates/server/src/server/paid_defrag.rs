@@ -11,7 +11,6 @@
 use russet_core::internal::{PassDepth, PassGain};
 
 use super::Server;
-use crate::prelude::*;
 
 /// A pass has a gain if it frees `1 / GAIN_DIVISOR` of the fewest gaps that begin one.
 const GAIN_DIVISOR: usize = 4;

@@ -249,7 +249,7 @@ impl Propagation {
 
     /// Records that the running command uses a feature that `Feature::of_write` cannot see in its arguments. Call it
     /// once the command can no longer fail.
-    pub(crate) fn note_feature(&mut self, feature: Feature) {
+    pub fn note_feature(&mut self, feature: Feature) {
         self.noted_features.insert(feature);
         self.buffer_feature(feature);
     }

@@ -15,7 +15,6 @@ use crate::base::account::Account;
 use crate::base::texts::Texts;
 use crate::keyspace::retention::Hold;
 use crate::keyspace::{Db, DbIndex, Keyspace};
-use crate::prelude::*;
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::{EntryRef, OwnedEntry, Value};

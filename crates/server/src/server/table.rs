@@ -73,7 +73,7 @@ impl CommandEntry {
     /// Does the request have a valid number of arguments? The declared arity is Redis's, which some of Valkey's options
     /// exceed.
     #[inline]
-    pub(crate) fn allows(&self, argv: &[&[u8]]) -> bool {
+    pub fn allows(&self, argv: &[&[u8]]) -> bool {
         self.info().arity.allows(argv.len()) || self.has_valkey_option(argv)
     }
 

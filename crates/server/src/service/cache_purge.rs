@@ -6,7 +6,6 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandResult, Outcome, Server, ServerContext};

@@ -13,7 +13,6 @@ use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedFrom, LoadingState};
-use crate::prelude::*;
 use crate::server::Server;
 
 /// The options for decoding, from the configuration.

@@ -15,7 +15,6 @@ use crate::config::AppendFsync;
 use crate::dispatch::unsynced;
 use crate::persistence::aof::Trust;
 use crate::persistence::state_file::StateFile;
-use crate::prelude::*;
 use crate::replication::failover::Failover;
 use crate::server::Server;
 use crate::server::disk_stall::{AofError, DiskWait, FileCall};

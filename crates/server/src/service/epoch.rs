@@ -4,7 +4,6 @@
 
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::propagation::{Listeners, drain_in_chunks};
 use crate::server::{Propagation, Server};

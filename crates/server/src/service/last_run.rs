@@ -14,7 +14,6 @@ use crate::config::Config;
 use crate::persistence::Persistence;
 use crate::persistence::last_run::{GroupFacts, LastRun, Record, Run, RunFiles, RunState};
 use crate::persistence::state::{Purpose, RecordedRun};
-use crate::prelude::*;
 use crate::server::Server;
 
 use super::cluster::durability;

@@ -20,7 +20,6 @@ use crate::persistence::claims::Claimant;
 use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
 use crate::persistence::state::{LoadedAside, LoadedFrom};
-use crate::prelude::*;
 use crate::search::Budget;
 use crate::server::context::BigArg;
 use crate::server::scripting::Freeing;

@@ -20,7 +20,6 @@ use crate::base::time::MonoTime;
 use crate::cluster::wire::Durability;
 use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::claims::Claims;
-use crate::prelude::*;
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::replicas::Replica;
 use crate::sentinel::{HELLO_CHANNEL, SAVED_AT_EXIT};

@@ -40,7 +40,6 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::{AccessNote, ByteSink, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
-use crate::prelude::*;
 use crate::replication::spool::Sharing;
 use crate::server::memory::{Memory, SCAN_WINDOW_MAX};
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};

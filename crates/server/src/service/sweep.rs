@@ -14,7 +14,6 @@ use crate::cluster::slots::SlotSet;
 use crate::dispatch::deliver;
 use crate::keyspace::leases::RecordKind;
 use crate::keyspace::{DbIndex, Freeing, Keyspace, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::search::Budget;
 use crate::server::migrate::InFlight;

@@ -10,7 +10,6 @@ use crate::base::job::Urgency;
 use crate::config::Config;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::state::Purpose;
-use crate::prelude::*;
 use crate::storage::alloc;
 
 use super::PersistenceContext;

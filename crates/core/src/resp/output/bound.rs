@@ -21,7 +21,7 @@ pub(super) struct Bound {
 
 impl Output {
     /// An output for replies that nobody reads. It keeps only short ones.
-    pub(crate) fn muted() -> Output {
+    pub fn muted() -> Output {
         let mut out = Output::default();
         out.begin_bound(CHUNK_BYTES);
         out
@@ -29,13 +29,13 @@ impl Output {
 
     /// Bounds the output until `end_bound`. It may exceed `len_max` by a chunk, so the owner must check its limits too.
     #[inline]
-    pub(crate) fn begin_bound(&mut self, len_max: usize) {
+    pub fn begin_bound(&mut self, len_max: usize) {
         self.bound.len_max = NonZeroUsize::new(len_max.max(CHUNK_BYTES));
     }
 
     /// Ends the bound. If the output has overflowed, drops all unsent bytes and returns their number.
     #[inline]
-    pub(crate) fn end_bound(&mut self) -> Option<usize> {
+    pub fn end_bound(&mut self) -> Option<usize> {
         self.bound.len_max = None;
         self.has_overflowed().then(|| self.drop_unsent())
     }

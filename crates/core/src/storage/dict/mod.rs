@@ -147,7 +147,7 @@ impl Dict {
     }
 
     /// Frees the spare capacity of all segments.
-    pub(crate) fn shrink_to_fit(&mut self) {
+    pub fn shrink_to_fit(&mut self) {
         let mut next = Some(0);
         while let Some(hash) = next {
             self.directory.segment_mut(hash).shrink_to_fit();
@@ -197,7 +197,7 @@ impl Dict {
     }
 
     /// Like `scan`, with the cursors that clients see (`storage::cursor`): the leading bits of a position.
-    pub(crate) fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(FieldRef<'_>)) -> u64 {
+    pub fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(FieldRef<'_>)) -> u64 {
         const SHIFT: u32 = DEPTH_MAX - SHORT_CURSOR_BITS;
         let position = if is_short(cursor) { cursor << SHIFT } else { cursor };
         self.scan_aligned(position, count, (1 << SHIFT) - 1, visit) >> SHIFT
@@ -268,7 +268,7 @@ impl Dict {
     }
 
     /// The number of fields whose expiry is not before `now`, including those without one. It takes logarithmic time.
-    pub(crate) fn unexpired_len(&self, now: i64) -> usize {
+    pub fn unexpired_len(&self, now: i64) -> usize {
         let Some(due) = &self.due else { return self.len() };
         let expired = due.partition_point(|at, _| at < now as f64);
         self.len().saturating_sub(expired as usize)
@@ -311,7 +311,7 @@ impl Dict {
     }
 
     /// Defragments all nodes at once.
-    pub(crate) fn defragment(&mut self) {
+    pub fn defragment(&mut self) {
         let mut mover = Mover::default();
         let mut next = Some(NodePlace::default());
         while let Some(place) = next {

@@ -39,7 +39,7 @@ impl<'a> EntryMut<'a> {
     }
 
     /// The type of the value.
-    pub(crate) fn value_type(&self) -> Type {
+    pub fn value_type(&self) -> Type {
         self.read().value_type()
     }
 
@@ -85,7 +85,7 @@ impl<'a> EntryMut<'a> {
     }
 
     /// See `EntryRef::is_blessed`. The flag stays when the value is replaced.
-    pub(crate) fn set_blessed(&mut self, is_blessed: bool) {
+    pub fn set_blessed(&mut self, is_blessed: bool) {
         if is_blessed == self.read().is_blessed() {
             return;
         }
@@ -141,7 +141,7 @@ impl<'a> EntryMut<'a> {
 
     /// Replaces the type and the value, and keeps the key, expiry and access bits. Returns the old value if it is an
     /// object, so that the caller can decide which thread frees it.
-    pub(crate) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
+    pub fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
         let old = self.read();
         let at = old.parts().value_at;
         let used = old.own_len();

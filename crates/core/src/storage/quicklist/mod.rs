@@ -237,7 +237,7 @@ impl Quicklist {
     }
 
     /// Passes all nodes to `visit`, from the first to the last.
-    pub(crate) fn for_each_node(&self, mut visit: impl FnMut(NodeRef<'_>)) {
+    pub fn for_each_node(&self, mut visit: impl FnMut(NodeRef<'_>)) {
         let mut index = 0;
         while index < self.len {
             let (node, _) = self.locate(index);
@@ -247,7 +247,7 @@ impl Quicklist {
     }
 
     /// Visits the listpacks of more than `bytes_min` bytes.
-    pub(crate) fn for_each_long_listpack(&self, bytes_min: usize, mut visit: impl FnMut(&[u8])) {
+    pub fn for_each_long_listpack(&self, bytes_min: usize, mut visit: impl FnMut(&[u8])) {
         let mut index = 0;
         while index < self.len {
             let (node, _) = self.locate(index);

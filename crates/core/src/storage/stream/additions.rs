@@ -82,7 +82,7 @@ impl Additions {
 
     /// Drops some expired records of the next two producers, round-robin, so that idle producers are eventually
     /// removed. Returns false after the last producer; the next call then starts at the first.
-    pub(crate) fn sweep(&mut self, since: u64) -> bool {
+    pub fn sweep(&mut self, since: u64) -> bool {
         for _ in 0..2 {
             let from = self.swept.as_ref().map_or(Bound::Unbounded, |name| Bound::Excluded(name.bytes()));
             let next = self.producers.iter_from::<[u8]>(from).next().map(|(name, _)| name.clone());

@@ -233,7 +233,7 @@ impl Stream {
     }
 
     /// Like `trim`, with the details that propagation needs.
-    pub(crate) fn trim_entries(&mut self, trim: Trim) -> Trimmed {
+    pub fn trim_entries(&mut self, trim: Trim) -> Trimmed {
         let mut trimmed = Trimmed::default();
         let mut next = self.nodes.first().map(|(id, _)| *id);
         // Entries that a group has not read are still needed, so trimming stops there.
@@ -314,7 +314,7 @@ impl Stream {
     }
 
     /// Whether any idempotency record is stored, even an expired one.
-    pub(crate) fn has_idempotency_records(&self) -> bool {
+    pub fn has_idempotency_records(&self) -> bool {
         self.additions.as_ref().is_some_and(|records| records.producers(0).next().is_some())
     }
 

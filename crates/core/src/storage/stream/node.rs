@@ -90,7 +90,7 @@ impl Node {
 
     /// Like `from_listpack`, for a listpack of `len` bytes that `fill` writes directly into the node. None if `fill`
     /// returns false, or the bytes are not a valid node.
-    pub(crate) fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)> {
+    pub fn filled(id: StreamId, len: usize, fill: impl FnOnce(&mut [u8]) -> bool) -> Option<(Node, u64)> {
         let mut block = Block::zeroed(capacity_for(len));
         let lp = &mut block.bytes_mut()[..len];
         if fill(lp).then(|| listpack::validate(lp))?.is_err() {

@@ -26,7 +26,7 @@ const _: () = assert!(SIZES[SIZES.len() - 1] <= 1 << BUCKET_BITS);
 impl Table {
     /// The cursor for a position that `scan` has just returned. A table that is ordered by slot has no short cursors,
     /// because the slot alone takes 14 bits.
-    pub(crate) fn encode_cursor(&self, position: u64) -> u64 {
+    pub fn encode_cursor(&self, position: u64) -> u64 {
         if self.hasher.order() == KeyOrder::BySlot {
             return position;
         }
@@ -38,7 +38,7 @@ impl Table {
     }
 
     /// The position for any cursor. None if it lies beyond the end of the table.
-    pub(crate) fn decode_cursor(&self, cursor: u64) -> Option<u64> {
+    pub fn decode_cursor(&self, cursor: u64) -> Option<u64> {
         match self.hasher.order() {
             KeyOrder::BySlot => (cursor >> POSITION_BITS == 0).then_some(cursor),
             KeyOrder::ByHash => decode(cursor),

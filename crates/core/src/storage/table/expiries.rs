@@ -31,7 +31,7 @@ pub(super) struct Bounds {
 
 impl Table {
     /// Sets or removes the expiry of a key. Returns the previous expiry, or None if the key does not exist.
-    pub(crate) fn set_expire(&mut self, hash: u64, key: &[u8], expire: Option<i64>) -> Option<Option<i64>> {
+    pub fn set_expire(&mut self, hash: u64, key: &[u8], expire: Option<i64>) -> Option<Option<i64>> {
         let position = self.find(hash, |entry| entry.key() == key)?;
         let old = self.entry_at(position).expire_at();
         // SAFETY: the slot is occupied by a live entry, borrowed with self.
@@ -47,13 +47,13 @@ impl Table {
 
     /// A time at or before the earliest expiry; None if no key expires.
     #[inline]
-    pub(crate) fn next_due(&self) -> Option<i64> {
+    pub fn next_due(&self) -> Option<i64> {
         self.expiries.next_due()
     }
 
     /// Visits up to `limit` keys that expire at or before `now`. The caller must then remove them. The work is
     /// proportional to `limit`, so more may remain: `next_due` shows that.
-    pub(crate) fn take_expired(&mut self, now: i64, limit: usize, mut visit: impl FnMut(EntryRef<'_>)) {
+    pub fn take_expired(&mut self, now: i64, limit: usize, mut visit: impl FnMut(EntryRef<'_>)) {
         let mut keys_left = limit;
         let mut stripes_left = limit;
         let mut due = Vec::new();
@@ -81,7 +81,7 @@ impl Table {
 
     /// Visits the expiring keys of random segments, until at least `count` were visited. All expiring keys are equally
     /// likely to be among them, however unevenly they are spread.
-    pub(crate) fn sample_expiring<'t>(&'t self, rng: &mut Rng, count: usize, mut visit: impl FnMut(EntryRef<'t>)) {
+    pub fn sample_expiring<'t>(&'t self, rng: &mut Rng, count: usize, mut visit: impl FnMut(EntryRef<'t>)) {
         if self.expiries.is_empty() {
             return;
         }
@@ -105,7 +105,7 @@ impl Table {
     }
 
     /// The memory of the index of segments, in bytes.
-    pub(crate) fn expiry_index_bytes(&self) -> usize {
+    pub fn expiry_index_bytes(&self) -> usize {
         self.expiries.memory_bytes()
     }
 

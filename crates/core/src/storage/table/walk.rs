@@ -146,7 +146,7 @@ impl Table {
     }
 
     /// Like `random_place`, for the position at this fraction of 2^64 through the table.
-    pub(crate) fn place_at(&self, fraction: u64) -> u64 {
+    pub fn place_at(&self, fraction: u64) -> u64 {
         let place = self.directories.hash_at(fraction, self.len);
         self.prefetch_bucket(place);
         place

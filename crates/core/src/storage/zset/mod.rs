@@ -154,7 +154,7 @@ impl Zset {
     }
 
     /// Like `scan`, with the cursors that clients see (`storage::cursor`): the leading bits of a position.
-    pub(crate) fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(f64, &[u8])) -> u64 {
+    pub fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(f64, &[u8])) -> u64 {
         const SHIFT: u32 = u32::BITS - SHORT_CURSOR_BITS;
         let position = if is_short(cursor) { cursor << SHIFT } else { cursor };
         self.scan_aligned(position, count, (1 << SHIFT) - 1, visit) >> SHIFT

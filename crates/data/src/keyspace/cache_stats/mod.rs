@@ -19,7 +19,6 @@ use super::{AccessPolicy, Db, DbIndex, Keyspace, KeyspaceStats, OnDue, footprint
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
-use crate::prelude::*;
 use crate::storage::EntryRef;
 use countdown::{Countdown, Target};
 use prefixes::Prefixes;

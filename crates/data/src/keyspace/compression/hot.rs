@@ -7,7 +7,6 @@
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::prelude::*;
 use crate::storage::alloc::good_size;
 use crate::storage::{EntryMut, Shared, Type, Value};
 use crate::types::string;

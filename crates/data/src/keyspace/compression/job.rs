@@ -9,7 +9,6 @@ use russet_core::internal::{contain_panic, use_data_arena};
 use crate::base::account::Charge;
 use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
-use crate::prelude::*;
 use crate::storage::compressed::{Compressed, Predecessor};
 use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
 use crate::types::compression::{Codec, prefix_hash};

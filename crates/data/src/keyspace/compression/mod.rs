@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::base::account::{Account, Ledger};
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::storage::compressed::{CompressedRef, Predecessor, Totals};
 use crate::storage::{EntryMut, NewValue, Object, Type, Value};
 use crate::types::compression::{Codec, Thresholds};

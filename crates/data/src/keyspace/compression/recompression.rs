@@ -2,7 +2,6 @@
 //! The scan queues these values. They usually grow, so they use only free memory.
 
 use super::{Keyspace, find};
-use crate::prelude::*;
 use crate::storage::alloc::good_size;
 use crate::storage::{NewValue, Type, Value};
 use crate::types::compression::prefix_hash;
@@ -11,13 +10,13 @@ use crate::types::compression::prefix_hash;
 const EXPANSION_BYTES_MAX: usize = 64;
 
 impl Keyspace {
-    pub(crate) fn wants_recompression(&self) -> bool {
+    pub fn wants_recompression(&self) -> bool {
         !self.compression.to_recompress.is_empty()
     }
 
     /// Recompresses the next queued value. Returns false if there is none, or if it might grow by more than
     /// `free_bytes`. Such a value returns to the end of the queue.
-    pub(crate) fn recompress_one(&mut self, free_bytes: usize) -> bool {
+    pub fn recompress_one(&mut self, free_bytes: usize) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.to_recompress.pop_front() else { return false };
         let Some(codec) = &state.codec else { return true };

@@ -198,12 +198,12 @@ impl Background {
     }
 
     /// Submits the start of a file's writeback.
-    pub(crate) fn start_writeback(&mut self, file: Arc<dyn DiskFile>) {
+    pub fn start_writeback(&mut self, file: Arc<dyn DiskFile>) {
         self.submit(Request::Writeback(file));
     }
 
     /// Submits the commit of a rewrite whose manifest lists `successor` in place of the open incremental file.
-    pub(crate) fn commit_with_successor(&mut self, commit: Box<Commit>, successor: Arc<dyn DiskFile>) {
+    pub fn commit_with_successor(&mut self, commit: Box<Commit>, successor: Arc<dyn DiskFile>) {
         self.submit(Request::Switch { successor, commit });
     }
 
@@ -214,12 +214,12 @@ impl Background {
     }
 
     /// The number of the file call in progress, if any.
-    pub(crate) fn current_call(&self) -> Option<u64> {
+    pub fn current_call(&self) -> Option<u64> {
         (self.waiting() > 0).then(|| self.shared.calls.current())
     }
 
     /// Submits the manifest that lists a new incremental file.
-    pub(crate) fn list_new_file(&mut self, manifest: NewManifest) {
+    pub fn list_new_file(&mut self, manifest: NewManifest) {
         self.send(Order::Persist(manifest));
         // Earlier fsyncs concern the previous file. Orders are numbered from 1, so zero matches none.
         self.sync_order = 0;
@@ -227,13 +227,13 @@ impl Background {
     }
 
     /// Whether a restart could still ignore the open incremental file, because no manifest lists it.
-    pub(crate) fn is_listing(&self) -> bool {
+    pub fn is_listing(&self) -> bool {
         self.listing_order.is_some()
     }
 
     /// Ends `is_listing` if the first `done` orders include the one from `list_new_file`. Returns whether it did. An
     /// order that failed or was skipped counts as done too; `take_failure` reports the error.
-    pub(crate) fn take_listed(&mut self, done: u64) -> bool {
+    pub fn take_listed(&mut self, done: u64) -> bool {
         let is_listed = self.listing_order.is_some_and(|order| done >= order);
         if is_listed {
             self.listing_order = None;
@@ -242,7 +242,7 @@ impl Background {
     }
 
     /// Whether the job's current order is an fsync of the open incremental file.
-    pub(crate) fn is_syncing(&self) -> bool {
+    pub fn is_syncing(&self) -> bool {
         let current_order = self.done() + 1;
         current_order == self.sync_order
     }

@@ -168,7 +168,7 @@ impl AofSource {
     }
 
     /// Lets `workers` decode the keys of the base file.
-    pub(crate) fn with_workers(mut self, workers: Option<Workers>) -> AofSource {
+    pub fn with_workers(mut self, workers: Option<Workers>) -> AofSource {
         self.workers = workers;
         self
     }

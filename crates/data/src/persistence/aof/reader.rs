@@ -119,7 +119,7 @@ impl CommandBatch {
 
     /// Like `visit_some`. If a command has the batch's `LongArgument`, `visit` also gets that argument's index in the
     /// command and its allocation. For other commands the second slice is empty.
-    pub(crate) fn visit_with_long<E>(
+    pub fn visit_with_long<E>(
         &mut self,
         count_max: usize,
         mut visit: impl FnMut(&[&[u8]], &[(usize, Shared<Vec<u8>>)]) -> Result<(), E>,

@@ -14,7 +14,6 @@ use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
-use crate::prelude::*;
 use crate::search::catalog::{Catalog, Words};
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;

@@ -89,7 +89,7 @@ impl Writer {
     }
 
     /// Copies all further writes to `successor`. The buffer must be empty.
-    pub(crate) fn attach_successor(&mut self, successor: Successor) {
+    pub fn attach_successor(&mut self, successor: Successor) {
         debug_assert!(self.pending.is_empty(), "earlier commands belong to the new base");
         self.successor = Some(Box::new(successor));
         // The successor will be loaded without this file, so all annotations are repeated.
@@ -101,17 +101,17 @@ impl Writer {
         }
     }
 
-    pub(crate) fn successor(&self) -> Option<&Successor> {
+    pub fn successor(&self) -> Option<&Successor> {
         self.successor.as_deref()
     }
 
     /// Stops copying writes.
-    pub(crate) fn detach_successor(&mut self) -> Option<Box<Successor>> {
+    pub fn detach_successor(&mut self) -> Option<Box<Successor>> {
         self.successor.take()
     }
 
     /// Continues in the successor alone, if there is one, and returns the former file. `rebase` must follow.
-    pub(crate) fn switch_to_successor(&mut self) -> Option<Arc<dyn DiskFile>> {
+    pub fn switch_to_successor(&mut self) -> Option<Arc<dyn DiskFile>> {
         let successor = self.successor.take()?;
         self.pending.drain(..successor.copied);
         self.len = successor.len;
@@ -121,7 +121,7 @@ impl Writer {
     }
 
     /// Returns the successor's file if its writeback should be started now.
-    pub(crate) fn poll_writeback(&mut self) -> Option<Arc<dyn DiskFile>> {
+    pub fn poll_writeback(&mut self) -> Option<Arc<dyn DiskFile>> {
         self.successor.as_mut()?.poll_writeback()
     }
 

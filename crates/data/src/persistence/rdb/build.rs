@@ -6,7 +6,6 @@ use russet_core::internal::{TemplateRange, compress_list, entry_with_template, s
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
 use crate::config::Config;
-use crate::prelude::*;
 use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, SliceLimits};
 use crate::storage::dict::Dict;
@@ -81,7 +80,7 @@ impl BuildLimits {
     }
 
     /// Sets the process's memory limit. Zero means that it is unknown.
-    pub(crate) fn with_process_limit(self, bytes: usize) -> BuildLimits {
+    pub fn with_process_limit(self, bytes: usize) -> BuildLimits {
         BuildLimits { process_limit: bytes, ..self }
     }
 
@@ -167,13 +166,7 @@ pub struct Building<'l> {
 impl<'l> Building<'l> {
     /// Starts a collection of this type with about `count` elements. `first` is one of them, and helps to choose the
     /// encoding.
-    pub(crate) fn new(
-        limits: &'l BuildLimits,
-        head: Head<'_>,
-        type_: Type,
-        count: usize,
-        first: &[u8],
-    ) -> Building<'l> {
+    pub fn new(limits: &'l BuildLimits, head: Head<'_>, type_: Type, count: usize, first: &[u8]) -> Building<'l> {
         let seed = limits.seed;
         let value = match type_ {
             Type::Set => set::new_value(first, count, limits.set, seed),

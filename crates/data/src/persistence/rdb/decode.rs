@@ -8,7 +8,6 @@ use russet_core::internal::{Headroom, with_large_entry};
 
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::base::texts::Texts;
-use crate::prelude::*;
 use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};

@@ -8,7 +8,6 @@ use russet_core::internal::{
 };
 
 use crate::base::{crc, lzf};
-use crate::prelude::*;
 use crate::storage::array::Item;
 use crate::storage::listpack::{self, Element};
 use crate::storage::module::{Chunks, Fidelity, ModuleValue};

@@ -3,7 +3,6 @@
 use russet_search::internal::{load_dictionaries, load_indexes, save_dictionaries, save_indexes};
 
 use crate::base::log;
-use crate::prelude::*;
 use crate::search::catalog::Catalog;
 use crate::search::schema::{Definition, rdb};
 use crate::storage::module::FieldReader;

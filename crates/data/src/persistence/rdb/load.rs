@@ -14,7 +14,6 @@ use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::pinned;
-use crate::prelude::*;
 use crate::search::catalog::Catalog;
 use crate::storage::module::TOO_LARGE;
 use crate::types::module;

@@ -1,7 +1,6 @@
 //! The RDB envelope of module values: the type's id, tagged fields, and an end tag.
 
 use crate::base::lzf;
-use crate::prelude::*;
 use crate::storage::module::{Chunks, Fidelity, FieldReader, FieldWriter, ModuleValue, TOO_LARGE};
 use crate::storage::paged::PagedBytes;
 use crate::storage::{EntryRef, Type};

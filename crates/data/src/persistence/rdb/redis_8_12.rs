@@ -4,7 +4,6 @@ use super::encode::{self, Form};
 use super::{VERSION_STREAM_5, VERSION_VALKEY, VERSION_VALKEY_MAX, opcode};
 use crate::base::crc;
 use crate::keyspace::Keyspace;
-use crate::prelude::*;
 use crate::storage::EntryRef;
 
 /// The RDB version of Redis 8.12, which added expiring set members and blessed keys.

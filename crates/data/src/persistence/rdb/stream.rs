@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::prelude::*;
 use crate::storage::stream::{Additions, ConsumerGroup, Node, Stream, StreamId};
 use crate::types::stream::entries_before;
 

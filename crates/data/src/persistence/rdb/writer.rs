@@ -26,7 +26,6 @@ use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru}
 use crate::persistence::pinned;
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::persistence::workers::{Pending, Workers};
-use crate::prelude::*;
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
@@ -239,7 +238,7 @@ impl RdbWriter {
     }
 
     /// Lets `workers` encode the pieces of a snapshot. Their buffers are charged to `ledger`.
-    pub(crate) fn with_workers(mut self, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {
+    pub fn with_workers(mut self, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {
         self.workers = workers.map(|workers| (workers, ledger.clone()));
         self
     }

@@ -7,7 +7,6 @@ use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

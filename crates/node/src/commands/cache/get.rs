@@ -3,7 +3,6 @@
 use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
 use crate::keyspace::leases::Fallback;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};

@@ -4,7 +4,6 @@
 //! since the epoch. The key expires at that moment.
 
 use crate::base::number::parse_i64;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};

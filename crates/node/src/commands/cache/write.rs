@@ -3,7 +3,6 @@
 use crate::base::time::{MonoTime, UnixMillis};
 use crate::commands::string::expiration::{Base, Expiration, Unit};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, ServerContext};

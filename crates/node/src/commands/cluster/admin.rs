@@ -9,7 +9,6 @@ use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
 use crate::commands::replication::log_role_request;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};

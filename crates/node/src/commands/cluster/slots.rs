@@ -8,7 +8,6 @@ use crate::base::slot::Slot;
 use crate::cluster::node::MYSELF;
 use crate::cluster::{Cluster, SlotAction};
 use crate::commands::replication::log_role_request;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext};

@@ -2,7 +2,6 @@
 
 use crate::base::commit::CommitEpoch;
 use crate::base::shown::shown;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::client::describe::describe;
 use crate::server::client::wake;

@@ -9,7 +9,6 @@ use russet_server::internal::disk_stall;
 
 use crate::acl::{Context, DEFAULT_USER};
 use crate::base::shown::shown;
-use crate::prelude::*;
 use crate::resp::{CommandError, Proto};
 use crate::server::client::transaction;
 use crate::server::{self, context, permission};

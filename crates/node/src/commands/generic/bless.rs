@@ -5,7 +5,6 @@ use russet_protocols::internal::Feature;
 use super::scan::{Walk, reply_page};
 use crate::commands::help;
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -9,7 +9,6 @@ pub(in crate::commands) mod scan;
 mod sort;
 
 use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -2,7 +2,6 @@
 
 use crate::commands::help;
 use crate::keyspace::{AccessPolicy, lru};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

@@ -4,7 +4,6 @@ use crate::base::glob::{self, Case};
 use crate::base::time::UnixMillis;
 use crate::commands::elements::scan_cursor;
 use crate::keyspace::{Db, DbIndex, KeyFilter};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::Propagation;
 use crate::server::context::Args;

@@ -6,7 +6,6 @@ use russet_server::internal::check_client_state;
 
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::client::fieldset::Fieldset;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};

@@ -10,7 +10,6 @@ use russet_protocols::internal::Feature;
 use crate::base::long_double::LongDouble;
 use crate::base::number;
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -10,7 +10,6 @@ use crate::commands::elements::{
 };
 use crate::commands::unexpired::{copy_unexpired, draw_unexpired};
 use crate::keyspace::Db;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

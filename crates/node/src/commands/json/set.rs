@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::keyspace::Db;
 use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MAX;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

@@ -10,7 +10,6 @@ use russet_core::internal::compress_list;
 use smallvec::SmallVec;
 
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};

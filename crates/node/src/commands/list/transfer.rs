@@ -3,7 +3,6 @@
 use russet_protocols::internal::Feature;
 
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::timeout_ms;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

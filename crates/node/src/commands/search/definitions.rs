@@ -5,7 +5,6 @@ use std::sync::Arc;
 use russet_search::internal::is_duplicate_field;
 
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};

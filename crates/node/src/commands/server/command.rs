@@ -2,7 +2,6 @@
 
 use crate::base::account::Account;
 use crate::base::glob::{self, Case};
-use crate::prelude::*;
 use crate::resp::Output;
 use crate::resp::{CommandError, Reply};
 use crate::server::table::CommandEntry;

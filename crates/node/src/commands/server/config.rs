@@ -10,7 +10,6 @@ use crate::config::set::{self, Permit};
 use crate::config::{Config, Directive, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply};
 use crate::service::{PersistenceContext, aof, snapshot};

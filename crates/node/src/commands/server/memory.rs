@@ -3,7 +3,6 @@
 use std::num::NonZeroUsize;
 
 use crate::keyspace::{Db, DbIndex};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::Args;
 use crate::server::metrics::info::{MemoryUse, excess, human, ratio};

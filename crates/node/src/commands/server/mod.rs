@@ -14,7 +14,6 @@ mod slowlog;
 use russet_server::internal::proxy;
 
 use crate::dispatch::gates;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{
     ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,

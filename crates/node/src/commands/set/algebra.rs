@@ -5,7 +5,6 @@ use crate::commands::elements::{reply_element, set_limits};
 use crate::commands::store_empty_result;
 use crate::commands::unexpired::LiveSet;
 use crate::keyspace::{Db, KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -15,7 +15,6 @@ use crate::commands::elements::{
 use crate::commands::unexpired::{LiveSet, copy_unexpired, draw_unexpired};
 use crate::keyspace::db::is_due;
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};

@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 use russet_protocols::internal::Feature;
 
 use crate::base::number::{parse_f64, parse_i64};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

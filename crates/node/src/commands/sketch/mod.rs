@@ -12,7 +12,6 @@ use russet_core::internal::Headroom;
 use crate::base::number::parse_i64;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::Db;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::known_memory;
 use crate::server::{CommandResult, DataContext, Outcome};

@@ -4,7 +4,6 @@ use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

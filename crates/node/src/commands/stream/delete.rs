@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

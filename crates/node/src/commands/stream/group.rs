@@ -2,7 +2,6 @@
 
 use crate::commands::help;
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

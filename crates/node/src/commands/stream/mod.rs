@@ -12,7 +12,6 @@ mod read;
 mod trim;
 
 use crate::keyspace::Db;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, DataContext};
 use crate::spec::*;

@@ -6,7 +6,6 @@ use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

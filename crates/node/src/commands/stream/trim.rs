@@ -4,7 +4,6 @@ use russet_core::internal::Trimmed;
 use russet_protocols::internal::Feature;
 
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::DataContext;
 use crate::server::context::integer;

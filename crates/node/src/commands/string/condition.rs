@@ -1,6 +1,5 @@
 //! Conditions on the string that a command is about to replace or remove.
 
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::storage::{EntryRef, Type};
 use crate::types::string;

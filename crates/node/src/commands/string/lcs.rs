@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use crate::prelude::*;
 use crate::resp::{Output, Reply};
 use crate::server::sliced::{Header, SlicedReply, Step};
 use crate::server::{CommandResult, DataContext, Outcome};

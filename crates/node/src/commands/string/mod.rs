@@ -15,7 +15,6 @@ use std::iter::once;
 use russet_core::internal::change_ranges;
 
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::integer as parse_integer;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

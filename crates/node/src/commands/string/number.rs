@@ -3,7 +3,6 @@
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::keyspace::{KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

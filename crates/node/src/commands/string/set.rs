@@ -2,7 +2,6 @@
 //! variants.
 
 use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

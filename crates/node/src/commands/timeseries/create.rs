@@ -7,7 +7,6 @@ use russet_timeseries::{Encoding, Error, Options, Rule, Series};
 use super::{KEY, WRITE, changed, default_policy, failure, reply_ok, run, update};
 use crate::base::hash::KeyOrder;
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

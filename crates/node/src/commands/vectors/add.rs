@@ -5,7 +5,6 @@ use russet_protocols::internal::Feature;
 
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::workers::LongWork;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

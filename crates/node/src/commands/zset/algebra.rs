@@ -8,7 +8,6 @@ use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

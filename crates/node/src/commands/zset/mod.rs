@@ -17,7 +17,6 @@ use crate::commands::elements::{
     scan_cursor,
 };
 use crate::keyspace::{Db, Notify};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

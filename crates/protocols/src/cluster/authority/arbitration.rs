@@ -111,7 +111,7 @@ impl Cluster {
         participants.all(|(_, node)| is_capable(node))
     }
 
-    pub(crate) fn is_arbitrating(&self) -> bool {
+    pub fn is_arbitrating(&self) -> bool {
         self.authority.arbitration.is_some()
     }
 
@@ -131,7 +131,7 @@ impl Cluster {
 
     /// Must requests for this node's role wait? A script that sees a new role may stop the former master, whose
     /// concession is still needed.
-    pub(crate) fn is_role_pending(&self) -> bool {
+    pub fn is_role_pending(&self) -> bool {
         let awaits_concession = self.is_unsettled_winner() && !self.is_arbitration_overdue();
         awaits_concession || self.is_conceding()
     }

@@ -20,24 +20,24 @@ pub(super) enum Compression {
 
 impl Master {
     /// Lets the handshake of a newly opened link offer compression, unless it is the second link of a sync.
-    pub(crate) fn offer_compression(&mut self) {
+    pub fn offer_compression(&mut self) {
         if !self.uses_dual_channel() {
             self.compression = Compression::Offered;
         }
     }
 
     /// Does the master send frames on the current link?
-    pub(crate) fn is_compressed(&self) -> bool {
+    pub fn is_compressed(&self) -> bool {
         self.decoder().is_some()
     }
 
     /// Is a complete frame waiting for `decode_frame`?
-    pub(crate) fn has_frame(&self) -> bool {
+    pub fn has_frame(&self) -> bool {
         self.decoder().is_some_and(Decoder::has_frame)
     }
 
     /// The memory of the decoder's buffers.
-    pub(crate) fn decoder_bytes(&self) -> usize {
+    pub fn decoder_bytes(&self) -> usize {
         self.decoder().map_or(0, Decoder::memory_bytes)
     }
 
@@ -75,7 +75,7 @@ impl Master {
     }
 
     /// The received bytes that have not been decoded. They include any truncated or invalid frame.
-    pub(crate) fn undecoded_bytes(&self) -> usize {
+    pub fn undecoded_bytes(&self) -> usize {
         self.decoder().map_or(0, Decoder::undecoded_bytes)
     }
 

@@ -95,7 +95,7 @@ impl Record {
         !self.members.is_empty()
     }
 
-    pub(crate) fn is_proposed_by(&self, store: StoreId) -> bool {
+    pub fn is_proposed_by(&self, store: StoreId) -> bool {
         self.version.term.proposer == store
     }
 

@@ -12,7 +12,6 @@ use crate::base::disk::reason;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
-use crate::prelude::*;
 use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, sys};
 use crate::server::ClientIndex;

@@ -11,7 +11,6 @@ use super::io_threads::Address;
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
-use crate::prelude::*;
 use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::replication::{ReplicationContext, in_sync, master};

@@ -38,7 +38,6 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
-use crate::prelude::*;
 use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
 use super::freeing::Freeing;

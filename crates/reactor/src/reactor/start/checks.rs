@@ -15,7 +15,6 @@ use crate::config::file::{Entry, LoadError, Loaded, Role};
 use crate::config::modules::BuiltInModule;
 use crate::config::{Config, ReplDisklessLoad, TlsAuthClientsUser};
 use crate::node::Node;
-use crate::prelude::*;
 use crate::reactor::host::{Clock, RealHost};
 use crate::reactor::{audit_log, sys, tls};
 use crate::sentinel::{Sentinel, Settings};

@@ -7,7 +7,6 @@ use crate::base::log;
 use crate::commands;
 use crate::config::Config;
 use crate::config::file::{Entry, Role};
-use crate::prelude::*;
 use crate::server::permission;
 
 use super::{PRODUCT, StartError};

@@ -5,7 +5,6 @@ use std::sync::{Arc, LazyLock};
 use super::*;
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
-use crate::prelude::*;
 use crate::resp::{Output, Proto, Reply};
 use crate::search::index::Index;
 use crate::search::{Budget, Progress, Scope, Shards};

@@ -163,12 +163,12 @@ impl Index {
         self.add_fields();
     }
 
-    pub(crate) fn extension(&self) -> &Extension {
+    pub fn extension(&self) -> &Extension {
         &self.extension
     }
 
     /// Unless the index is empty, the new extension must read documents like the current one.
-    pub(crate) fn set_extension(&mut self, extension: Arc<Extension>) {
+    pub fn set_extension(&mut self, extension: Arc<Extension>) {
         if !extension.reads_like(&self.extension) {
             self.extractor = Extractor::new(&self.schema, &extension);
         }
@@ -177,7 +177,7 @@ impl Index {
 
     /// Hides a document whose key is about to be deleted, in an index that is about to be dropped. Its values stay in
     /// the structures, like those of an expired key, until the index is freed or the key is written again.
-    pub(crate) fn retire(&mut self, doc: DocId) {
+    pub fn retire(&mut self, doc: DocId) {
         self.documents.live.remove(doc);
         self.documents.expiries.replace(doc, Expiry::RETIRED);
     }

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use super::*;
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
-use crate::prelude::*;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::index::Index;
 use crate::search::schema::Schema;

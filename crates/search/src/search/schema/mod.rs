@@ -177,7 +177,7 @@ impl Schema {
     }
 
     /// The number of fields whose type has this keyword.
-    pub(crate) fn count_fields(&self, type_name: &str) -> usize {
+    pub fn count_fields(&self, type_name: &str) -> usize {
         self.fields.iter().filter(|field| field.kind.name() == type_name).count()
     }
 

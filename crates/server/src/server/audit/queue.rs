@@ -7,7 +7,6 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use super::record::{Priority, Record};
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::time::UnixMillis;
-use crate::prelude::*;
 
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The most bytes that the writer takes at once.

@@ -33,12 +33,12 @@ pub struct ClientExt {
 impl Clients {
     /// None if the client does not exist, or has only the default state.
     #[inline]
-    pub(crate) fn ext(&self, index: ClientIndex) -> Option<&ClientExt> {
+    pub fn ext(&self, index: ClientIndex) -> Option<&ClientExt> {
         self.exts.get(index.as_usize())?.as_deref()
     }
 
     /// None if the client does not exist.
-    pub(crate) fn ext_mut(&mut self, index: ClientIndex) -> Option<&mut ClientExt> {
+    pub fn ext_mut(&mut self, index: ClientIndex) -> Option<&mut ClientExt> {
         self.get_at(index)?;
         if self.exts.len() <= index.as_usize() {
             self.exts.resize_with(index.as_usize() + 1, || None);

@@ -9,7 +9,7 @@ const NAME_BYTES_MAX: usize = 128;
 impl Client {
     /// The ID, address, name and user, spelled as in CLIENT LIST.
     #[cold]
-    pub(crate) fn log_identity(&self) -> String {
+    pub fn log_identity(&self) -> String {
         let user: &[u8] = if self.user.is_empty() { b"(superuser)" } else { &self.user };
         format!("id={} addr={} name={} user={}", self.id.0, self.addr, logged_name(&self.name), logged_name(user))
     }

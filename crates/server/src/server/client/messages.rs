@@ -4,7 +4,6 @@ use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
-use crate::prelude::*;
 use crate::pubsub::{Kind, Listener};
 use crate::resp::output::SHARE_MIN;
 use crate::resp::{Output, Proto, Reply};

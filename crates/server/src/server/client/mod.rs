@@ -28,7 +28,6 @@ use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
-use crate::prelude::*;
 use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto};
 use crate::storage::Incoming;
@@ -276,7 +275,7 @@ impl Client {
 
     /// Whether the unexecuted input is approaching `client-query-buffer-limit`. A delay that Redis would not impose
     /// must then let no more input accumulate.
-    pub(crate) fn is_near_query_limit(&self, limit: u64) -> bool {
+    pub fn is_near_query_limit(&self, limit: u64) -> bool {
         self.query_bytes() as u64 > limit / 2
     }
 
@@ -358,7 +357,7 @@ impl Client {
 
     /// Whether the client is blocked in SHUTDOWN. Such a client interprets the closing of its connection as the
     /// server's exit.
-    pub(crate) fn awaits_exit(&self) -> bool {
+    pub fn awaits_exit(&self) -> bool {
         self.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == blocking::TimeoutReply::ShuttingDown)
     }
 
@@ -457,7 +456,7 @@ impl Clients {
     }
 
     /// Clears `OUTPUT_PAUSED`. The caller must then resume processing the client's input.
-    pub(crate) fn resume_output(&mut self, index: ClientIndex) {
+    pub fn resume_output(&mut self, index: ClientIndex) {
         if let Some(client) = self.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
             client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
             let usage = client.usage;
@@ -532,7 +531,7 @@ impl Clients {
     }
 
     /// The next occupied index after `index`, wrapping around to the first.
-    pub(crate) fn next_index_after(&self, index: ClientIndex) -> Option<ClientIndex> {
+    pub fn next_index_after(&self, index: ClientIndex) -> Option<ClientIndex> {
         let start = (index.as_usize() + 1).min(self.by_index.len());
         let mut indexes = (start..self.by_index.len()).chain(0..start);
         indexes.find(|&index| self.by_index[index].is_some()).map(|index| ClientIndex(index as u32))

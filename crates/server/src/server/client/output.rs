@@ -3,7 +3,6 @@
 use crate::base::log;
 use crate::base::time::Now;
 use crate::config::{Config, OutputBufferLimit};
-use crate::prelude::*;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::memory::Memory;
 use crate::server::{Action, Client, ClientFlags, ClientIndex, Clients, Server, Stats};

@@ -72,7 +72,7 @@ impl Client {
 
     /// Records that the result of `pop_queued` has been dropped.
     #[inline]
-    pub(crate) fn finish_queued_read(&mut self) {
+    pub fn finish_queued_read(&mut self) {
         if let Some(queued) = &mut self.queued {
             queued.executing_bytes = 0;
         }

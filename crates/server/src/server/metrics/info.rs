@@ -11,7 +11,6 @@ use crate::config::modules::BuiltInModule;
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
-use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::server::memory::{Budget, UNLIMITED};
 use crate::server::metrics::history::History;

@@ -3,7 +3,6 @@
 
 use crate::base::host::ProcessFacts;
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::storage::alloc::{self, AllocatorStats};
 

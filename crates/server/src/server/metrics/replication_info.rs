@@ -5,7 +5,6 @@ use std::fmt::Write;
 use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 use crate::persistence::aof::AofState;
-use crate::prelude::*;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;

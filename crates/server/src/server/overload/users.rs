@@ -241,7 +241,7 @@ impl Users {
     }
 
     /// Are the clients of any user timing out?
-    pub(crate) fn has_timeouts(&self, now: MonoTime) -> bool {
+    pub fn has_timeouts(&self, now: MonoTime) -> bool {
         self.is_newest_first(self.timing_out, now)
     }
 

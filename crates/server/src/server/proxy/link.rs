@@ -20,7 +20,6 @@ use crate::cluster::node::{Address, Node, NodeId, NodeKey};
 use crate::cluster::wire::RunId;
 use crate::config::Config;
 use crate::keyspace::DbIndex;
-use crate::prelude::*;
 use crate::resp::Proto;
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;

@@ -48,7 +48,6 @@ use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeKey, Nodes};
 use crate::config::Config;
-use crate::prelude::*;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::spec::Flags;

@@ -7,7 +7,6 @@ use std::ops::RangeInclusive;
 use super::link::Ticket;
 use super::part::allocated;
 use crate::base::account::{Account, Charge, Ledger};
-use crate::prelude::*;
 use crate::server::ClientId;
 
 pub(crate) struct Message {

@@ -13,7 +13,6 @@ use crate::base::account::{Account, Ledger};
 use crate::base::link::{LinkId, LinkOwner};
 use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
-use crate::prelude::*;
 use crate::server::{Action, peer};
 
 /// After `SHRINK_US` microseconds of idleness a link frees its buffers, and after `IDLE_US` it is closed.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeKey, Nodes};
 use crate::cluster::wire::RunId;
-use crate::prelude::*;
 
 /// With more users in `Failures::closed`, a closed link counts against all of them.
 const USERS_MAX: usize = 1024;

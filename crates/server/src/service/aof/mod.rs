@@ -54,7 +54,6 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
 use crate::persistence::state::LoadedFrom;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
 use crate::server::memory::BUDGET_MIN;

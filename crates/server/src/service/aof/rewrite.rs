@@ -43,7 +43,6 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::{Purpose, Running};
-use crate::prelude::*;
 use crate::server::Server;
 use crate::service::workers;
 

@@ -2,7 +2,6 @@
 
 use russet_protocols::internal::FailbackFacts;
 
-use crate::prelude::*;
 use crate::replication::replicas::Replica;
 use crate::server::Server;
 use crate::service::sync_replication::master::is_successor;

@@ -72,11 +72,11 @@ impl NodesConf {
     }
 
     /// Starts or stops holding all packets.
-    pub(crate) fn set_silent(&mut self, is_silent: bool) {
+    pub fn set_silent(&mut self, is_silent: bool) {
         self.is_silent = is_silent;
     }
 
-    pub(crate) fn has_held_packets(&self) -> bool {
+    pub fn has_held_packets(&self) -> bool {
         !self.held.is_empty()
     }
 

@@ -6,7 +6,6 @@
 use crate::base::glob::{self, Case};
 use crate::base::log;
 use crate::keyspace::Notify;
-use crate::prelude::*;
 use crate::pubsub::Kind;
 use crate::resp::Proto;
 use crate::server::proxy::is_relayed;

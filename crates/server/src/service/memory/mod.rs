@@ -12,7 +12,6 @@ pub(crate) mod uploads;
 
 use crate::base::account::Account;
 use crate::dispatch::memory;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::server::client::messages;
 use crate::storage::alloc;

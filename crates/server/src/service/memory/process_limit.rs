@@ -12,7 +12,6 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::dispatch::defrag;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::pressure::Pressure;

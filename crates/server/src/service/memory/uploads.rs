@@ -1,7 +1,6 @@
 //! Applies `server::uploads` to the clients: a long argument is read only when there is room for it. Called by `node`
 //! after each input.
 
-use crate::prelude::*;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::BUDGET_MIN;

@@ -10,7 +10,6 @@ use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 use crate::dispatch::memory::eviction_policy;
 use crate::keyspace::evict::VictimOrder;
-use crate::prelude::*;
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::wire::LINK_REQUEST;

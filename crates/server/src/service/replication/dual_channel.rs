@@ -16,7 +16,6 @@ use russet_protocols::internal::compression::CAPABILITY;
 use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};

@@ -30,7 +30,6 @@ use crate::persistence::rdb::BadFormat;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedAside, LoadedFrom};
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::feed::{Completeness, Feed};
 use crate::replication::incoming::{Destination, Incoming};

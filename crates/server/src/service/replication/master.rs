@@ -29,7 +29,6 @@ use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;

@@ -22,7 +22,6 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::MYSELF;
 use crate::keyspace::Keyspace;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;

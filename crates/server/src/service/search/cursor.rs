@@ -6,7 +6,6 @@ use std::rc::{Rc, Weak};
 use crate::base::account::Account;
 use crate::base::rng::Rng;
 use crate::keyspace::Keyspace;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};

@@ -8,7 +8,6 @@ use crate::acl::Acl;
 use crate::cluster::Cluster;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::keyspace::{Freeing, Keyspace, Notify};
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};

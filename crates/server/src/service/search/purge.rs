@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use crate::keyspace::Keyspace;
 use crate::keyspace::indexes::LiveIndex;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::not_found;
 use crate::search::index::{DocId, Index};

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use russet_search::internal::{self as engine, Dump, WordChange, evaluation};
 
 use crate::keyspace::indexes::Origin;
-use crate::prelude::*;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Words};
 use crate::search::schema::Schema;

@@ -43,7 +43,6 @@ use crate::cluster::slots::SlotSet;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
 use crate::persistence::slot_stream::{Encoded, SlotStream};
-use crate::prelude::*;
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
 use crate::server::client::wake;

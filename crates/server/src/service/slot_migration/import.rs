@@ -31,7 +31,6 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{DbIndex, OnDue};
-use crate::prelude::*;
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;

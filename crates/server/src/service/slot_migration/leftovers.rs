@@ -9,7 +9,6 @@ use crate::cluster::node::MYSELF;
 use crate::cluster::slots::SlotSet;
 use crate::dispatch::deliver;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::prelude::*;
 use crate::server::slot_migration::SlotMigrations;
 use crate::server::{Server, slot_transfer};
 

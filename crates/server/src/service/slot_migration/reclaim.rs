@@ -3,7 +3,6 @@
 
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
-use crate::prelude::*;
 use crate::server::Server;
 use crate::server::slot_migration::Export;
 

@@ -11,7 +11,6 @@ use russet_data::internal::StateKind;
 use crate::base::disk::{self, reason};
 use crate::base::log;
 use crate::persistence::state_file::StateFile;
-use crate::prelude::*;
 use crate::replication::sync_replication::Rule;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::record::{CopyId, StoreId};

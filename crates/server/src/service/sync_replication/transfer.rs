@@ -13,7 +13,6 @@
 use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
-use crate::prelude::*;
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep, Version};
 use crate::server::Server;
 use crate::server::slot_migration::{MoveState, SlotMigration, SlotMigrations};

@@ -17,7 +17,6 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
 use crate::cluster::{Cluster, InSyncFacts, JOINT_STOP_US};
-use crate::prelude::*;
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::Replication;
 use crate::replication::sync_replication::proposer::{Answer, Elector};

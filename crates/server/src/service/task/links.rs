@@ -6,7 +6,6 @@ use std::rc::Rc;
 use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
-use crate::prelude::*;
 use crate::resp::reply::write_command;
 use crate::server::Action;
 use crate::server::peer::{self, frame};

@@ -5,7 +5,6 @@ use crate::base::time::MonoTime;
 use crate::dispatch::memory::{self, Room};
 use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
 use crate::keyspace::Keyspace;
-use crate::prelude::*;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::Budget;
 use crate::server::client::messages::write_error;

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Cluster;
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{Db, DbIndex};
-use crate::prelude::*;
 use crate::resp::CommandError;
 use crate::server::Server;
 use crate::server::search::MigrationHold;

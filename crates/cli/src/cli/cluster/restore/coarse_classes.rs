@@ -1,8 +1,6 @@
 //! The additional memory that a key takes on a Russet before 0.9, which has four size classes per doubling. Each of
 //! those classes is also one of the eight finer ones, so a key's allocations in this release determine it.
 
-use russet_core::prelude::*;
-
 use crate::admin::capacity::{COARSE_CLASSES, size_class};
 use crate::storage::alloc::good_size;
 use crate::storage::{EntryRef, Object, Type, Value};

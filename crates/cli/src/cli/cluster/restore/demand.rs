@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use russet_core::internal::read_series;
 use russet_search::internal::Extension;
-use russet_search::prelude::*;
 
 use super::coarse_classes::{self, Excess};
 use super::target::{Layout, Policy};

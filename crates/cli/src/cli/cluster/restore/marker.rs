@@ -12,7 +12,6 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join;
-use russet_core::prelude::*;
 use serde_json::json;
 
 use super::MARKER;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use indicatif::ProgressBar;
-use russet_core::prelude::*;
 
 use super::demand::{Demand, IndexDefinition, Meter};
 use super::files::{SourceFile, find_files};

@@ -186,7 +186,7 @@ impl Path {
 
     /// Shortens a path whose parents are missing in `root`, and wraps `value` in an object for each removed name.
     /// Returns whether it did. Arrays are not created.
-    pub(crate) fn create_parents(&mut self, root: Option<Value<'_>>, value: &mut Document) -> Result<bool, Error> {
+    pub fn create_parents(&mut self, root: Option<Value<'_>>, value: &mut Document) -> Result<bool, Error> {
         let Expression::Query(_, segments) = &mut self.expression else { return Ok(false) };
         if !segments.iter().all(Segment::is_static) {
             return Ok(false);

@@ -5,7 +5,6 @@ use russet_server::internal::transport_bytes;
 use super::IoThreads;
 use super::messages::{Address, Inbound, Instruction, Progress, Report};
 use crate::base::account::Account;
-use crate::prelude::*;
 use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, SHUTDOWN_WRITES_MAX, WRITTEN_PER_TURN};

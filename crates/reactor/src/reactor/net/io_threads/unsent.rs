@@ -7,7 +7,6 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::base::account::{Account, Charge};
-use crate::prelude::*;
 use crate::reactor::net::clients::REMAINDER_MAX;
 use crate::reactor::net::connection::Socket;
 use crate::reactor::net::{SLICES, WRITTEN_PER_TURN};

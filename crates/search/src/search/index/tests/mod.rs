@@ -7,7 +7,6 @@ use std::sync::{Arc, LazyLock};
 use super::*;
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
-use crate::prelude::*;
 use crate::search::query::{Query, QueryOptions, Scorer};
 use crate::search::schema::Language;
 use crate::search::{Progress, Scope};

@@ -5,7 +5,6 @@ use super::{COPIED_BYTES_MAX, Session, WINDOW_BYTES_MAX};
 use crate::base::account::Account;
 use crate::base::rng::Rng;
 use crate::keyspace::retention::Retention;
-use crate::prelude::*;
 use crate::resp::{Output, Reply};
 use crate::server::proxy::chain::Chain;
 use crate::server::proxy::frame::{self, Scanner};

@@ -28,7 +28,6 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
 use crate::keyspace::retention::Retention;
-use crate::prelude::*;
 use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto, Reply};
 use crate::server::{ClientId, ClientIndex};

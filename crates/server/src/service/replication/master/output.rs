@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::log::Log;
 use crate::replication::replicas::{Replica, SnapshotTransfer, Stage};

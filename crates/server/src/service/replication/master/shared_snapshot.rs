@@ -19,7 +19,6 @@ use crate::persistence::rdb::encode::{Compression, Form};
 use crate::persistence::rdb::writer::{ByteSink, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};

@@ -2,7 +2,6 @@
 //! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
 use crate::base::account::Account;
-use crate::prelude::*;
 use crate::server::ext::StreamHold;
 use crate::server::{ClientIndex, Server};
 

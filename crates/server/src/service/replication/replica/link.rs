@@ -9,7 +9,6 @@ use crate::base::log;
 use crate::config::{Config, OutputBufferLimits};
 use crate::keyspace::DbIndex;
 use crate::persistence::rdb::load::LoadReport;
-use crate::prelude::*;
 use crate::replication::Replication;
 use crate::replication::incoming::Incoming;
 use crate::replication::master_link::{self, Greeting, Master, Phase, Step};

@@ -11,7 +11,6 @@ use crate::base::link::LinkEnd;
 use crate::base::log;
 use crate::dispatch::{deliver, gates, statistics};
 use crate::keyspace::OnDue;
-use crate::prelude::*;
 use crate::replication::log::Log;
 use crate::replication::master_link::Master;
 use crate::replication::stream::Stream;
