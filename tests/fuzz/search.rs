@@ -6,12 +6,13 @@ use russet_core::resp::{Output, Proto, Reply};
 use russet_data::persistence::convert;
 use russet_data::persistence::rdb::load::{Item, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
-use russet_search::internal::evaluation::{Plan, ShardResult};
-use russet_search::internal::{Dump, WordChange, explain};
 use russet_search::search::catalog::{Catalog, Change};
+use russet_search::search::evaluation::{Plan, ShardResult};
+use russet_search::search::explain::explain;
 use russet_search::search::index::Index;
 use russet_search::search::plan::{Kind, Partial};
 use russet_search::search::schema::Definition;
+use russet_search::search::vocabulary::{Dump, WordChange};
 use russet_search::search::{Budget, Progress, Scope, Shards};
 
 const SCHEMA: &[u8] =

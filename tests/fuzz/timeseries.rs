@@ -2,7 +2,8 @@
 
 use russet_core::base::hash::HashSeed;
 use russet_core::config::Config;
-use russet_core::internal::{Suggestions, read_series};
+use russet_core::types::suggestions::Suggestions;
+use russet_core::types::timeseries::read_series;
 use russet_data::persistence::rdb::build::{BuildLimits, Head};
 use russet_data::persistence::rdb::{decode, encode};
 use russet_timeseries::arguments::{self, Output};

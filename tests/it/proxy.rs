@@ -5,7 +5,7 @@ use russet_core::base::disk::MemoryDisk;
 use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet_core::resp::parser::split_args;
 use russet_node::node::LinkAddresses;
-use russet_server::internal::proxy::classify;
+use russet_server::server::proxy::route::classify;
 use russet_server::server::{Action, Handler};
 
 use crate::runner::{Target, TestNode, Where, encode, run};

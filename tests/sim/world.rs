@@ -160,7 +160,7 @@ fn listen_to_logs() {
             }
         };
         russet_core::base::log::set_sink(Box::new(sink));
-        russet_core::internal::set_log_filter(|site, level, text| {
+        russet_core::base::log_limit::set_log_filter(|site, level, text| {
             let (node, us) = SPEAKER.get();
             uncounted(|| crate::log_rate::admit(node, us, site, level, text))
         });
@@ -778,7 +778,7 @@ impl World {
         node.begin_turn(now);
         let was_frozen = machine.suspended_at_us.take().is_some_and(|at_us| self.now_us >= at_us + FREEZE_US);
         if was_frozen && node.server.config.proxy_port != 0 {
-            russet_server::internal::proxy::handle_freeze(&mut node.server.proxy);
+            russet_server::server::proxy::freeze::handle_freeze(&mut node.server.proxy);
         }
         if let Some(input) = input {
             // The call frees the closure, which the node has not allocated.

@@ -10,7 +10,6 @@
 
 pub mod base;
 pub mod config;
-pub mod internal;
 pub mod resp;
 pub mod spec;
 pub mod storage;

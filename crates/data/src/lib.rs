@@ -7,7 +7,6 @@
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
-pub mod internal;
 pub mod keyspace;
 pub mod persistence;
 

@@ -6,7 +6,6 @@
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
-pub mod internal;
 pub mod scripting;
 
 use russet_core::{base, resp, storage};

@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod commands;
-pub mod internal;
 pub mod node;
 
 use russet_core::{base, config, resp, spec, storage, types};

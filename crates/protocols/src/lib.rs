@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
-pub mod internal;
 pub mod replication;
 pub mod sentinel;
 

@@ -7,7 +7,6 @@
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
-pub mod internal;
 pub mod reactor;
 
 use russet_admin::http;

@@ -6,7 +6,6 @@
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
 
-pub mod internal;
 pub mod search;
 
 use russet_core::{base, resp, storage, types};

@@ -9,7 +9,6 @@
 
 pub mod acl;
 pub mod dispatch;
-pub mod internal;
 pub mod pubsub;
 pub mod server;
 pub mod service;

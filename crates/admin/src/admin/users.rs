@@ -24,7 +24,7 @@ pub(super) fn find_user(catalog: &Catalog, users: &Fields, name: &str) -> Option
     let words: Vec<&[u8]> = users.0.get(name)?.split(' ').map(str::as_bytes).collect();
     let mut user = with_rules(catalog, User::new(name.as_bytes(), catalog, NewChannels::None), &words);
     // An unknown role allows nothing. The server reports it when the rule is applied.
-    let _ = russet_server::internal::resolve_roles(&mut user, |role| {
+    let _ = crate::acl::roles::resolve_roles(&mut user, |role| {
         Some(User { name: role.to_vec(), ..find_user(catalog, users, &format!("role {}", role.escape_ascii()))? })
     });
     Some(user)

@@ -6,10 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use rustls::{ClientConfig, ServerConfig};
 use serde::Serialize;
 
-use russet_server::internal::audit::{AuditLog, Record};
-
-use super::access::Caller;
-use super::access::Policy;
+use super::access::{Caller, Policy};
 use super::prometheus::Snapshot;
 use super::timeline::Timeline;
 use crate::acl::{Catalog, Request, User};
@@ -18,6 +15,8 @@ use crate::base::time::UnixMillis;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
 use crate::server::Server;
+use crate::server::audit::queue::AuditLog;
+use crate::server::audit::record::Record;
 use crate::server::sync_replication::State as SyncState;
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;

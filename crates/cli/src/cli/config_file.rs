@@ -7,14 +7,13 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use russet_reactor::internal::is_dir_entered;
-
 use super::output::PathContext;
 use super::text_file;
 use crate::admin::{Result, bail};
 use crate::config::Directive;
 use crate::config::file::{self, ConfigFiles, Loaded, Role, Sources};
 use crate::config::words::{quote_if_needed, split_words};
+use crate::reactor::config_sources::is_dir_entered;
 use crate::reactor::start::{PRODUCT, RealFiles};
 
 /// Loads a file and then the lines in `options`. The paths of the ACL file and of TLS files become absolute.
@@ -49,7 +48,7 @@ pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) ->
 /// The words of each line of one file in the format of redis.conf, with the directive's name in lower case. Comments and
 /// malformed lines are omitted.
 pub(super) fn lines(path: &Path) -> Result<Vec<Vec<Vec<u8>>>> {
-    let text = russet_core::internal::with_line_feeds(&text_file::read(path)?);
+    let text = crate::base::text::with_line_feeds(&text_file::read(path)?);
     let mut lines = Vec::new();
     for line in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.starts_with(b"#")) {
         let Ok(mut words) = split_words(line) else { continue };
@@ -76,7 +75,7 @@ pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()
         let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
         word.and_then(Directive::find).is_none_or(|directive| directive.name() != name)
     };
-    let old = russet_core::internal::with_line_feeds(&text_file::read(path)?);
+    let old = crate::base::text::with_line_feeds(&text_file::read(path)?);
     let metadata = path.metadata().at(path)?;
     let kept: Vec<u8> = old.split_inclusive(|byte| *byte == b'\n').filter(is_other).flatten().copied().collect();
     if kept == old && metadata.mode() & 0o004 != 0 {

@@ -228,7 +228,7 @@ impl Dialer {
     pub(super) async fn has_legacy_certificate(&self, address: &Address) -> Option<bool> {
         let stream = tokio::time::timeout(self.timeout, self.tls.as_ref()?.connect(address)).await.ok()?.ok()?;
         let (_, session) = stream.get_ref();
-        session.peer_certificates()?.first().map(russet_reactor::internal::is_legacy_node_certificate)
+        session.peer_certificates()?.first().map(crate::reactor::tls::is_legacy_node_certificate)
     }
 
     /// Does the host report that no process listens at this address?

@@ -35,10 +35,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
-use russet_core::internal::{build_commit, disable_protected_mode_by_default, set_build_commit};
-
+use crate::base::build_info::{build_commit, set_build_commit};
 use crate::base::crc::crc64;
 use crate::config::file::Role;
+use crate::config::protected_mode::disable_protected_mode_by_default;
 use crate::reactor::start::{self, PRODUCT, random_seed};
 use crate::reactor::sys;
 use crate::server::{REDIS_VERSION, VALKEY_VERSION};

@@ -14,8 +14,6 @@ use crate::keyspace::load::OnExisting;
 use crate::node::Node;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::rewrite::CommandSink;
-use crate::persistence::convert;
-use crate::persistence::pinned;
 use crate::persistence::rdb::check;
 use crate::persistence::rdb::encode::Form;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
@@ -24,6 +22,7 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
 use crate::persistence::state::LoadedFrom;
+use crate::persistence::{convert, pinned};
 use crate::server::{Identity, REDIS_VERSION, VALKEY_VERSION};
 use crate::service::load;
 
@@ -211,7 +210,7 @@ fn convert_files(
         ("used-mem", crate::storage::alloc::used_memory().to_string().into_bytes()),
         ("aof-base", b"0".to_vec()),
     ];
-    aux.extend(russet_data::internal::features_field(keyspace));
+    aux.extend(crate::persistence::rdb::redis_8_12::features_field(keyspace));
     let mut temp = output.as_os_str().to_owned();
     temp.push(".temp");
     let sink = FileSink::new(Arc::new(RealDisk), Path::new(&temp), output, true, Arc::new(|| {}));

@@ -1,10 +1,10 @@
-//! A macro that declares sets of flags, each with its name on the wire. The flags of a `pub(crate)` block have no name.
+//! A macro that declares sets of flags, each with its name on the wire. The flags of an `unnamed` block have none.
 
 #[macro_export]
 macro_rules! bits {
     (
         $(#[$doc:meta])* $name:ident : $int:ty { $($flag:ident = $bit:expr, $text:expr;)* }
-        $(pub(crate) { $($(#[$private_doc:meta])* $private:ident = $private_bit:expr;)* })?
+        $(unnamed { $($(#[$unnamed_doc:meta])* $unnamed:ident = $unnamed_bit:expr;)* })?
     ) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -12,7 +12,7 @@ macro_rules! bits {
 
         impl $name {
             $(pub const $flag: $name = $name(1 << $bit);)*
-            $($($(#[$private_doc])* pub(crate) const $private: $name = $name(1 << $private_bit);)*)?
+            $($($(#[$unnamed_doc])* pub const $unnamed: $name = $name(1 << $unnamed_bit);)*)?
             /// Every flag with its name on the wire.
             pub const ALL: &'static [($name, &'static str)] = &[$(($name::$flag, $text)),*];
 

@@ -14,7 +14,7 @@ pub fn without_mark(content: &[u8]) -> Result<&[u8], &'static str> {
 }
 
 /// Replaces each CR with LF if the text has no LF at all. A comment would otherwise extend to the end of the file.
-pub(crate) fn with_line_feeds(text: &[u8]) -> Vec<u8> {
+pub fn with_line_feeds(text: &[u8]) -> Vec<u8> {
     if text.contains(&b'\n') {
         return text.to_vec();
     }

@@ -154,7 +154,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
 
 /// Like [`load`]. Also returns the directives that are set by a file which an option or standard input includes, and
 /// `user` if any included file defines a user or a role. CONFIG REWRITE cannot save changes to those.
-pub(crate) fn load_with_overrides(
+pub fn load_with_overrides(
     sources: Sources<'_>,
     role: Role,
     files: &mut dyn ConfigFiles,

@@ -3,7 +3,7 @@
 //! a change (the caller of [`set`](set::set) applies them), Sentinel's own directives, and ACL rules. `main` loads the
 //! configuration, `commands/config` reads and changes it, and all modules read its fields.
 
-pub(crate) mod built_in;
+pub mod built_in;
 mod bus;
 mod choice;
 mod databases;
@@ -11,15 +11,15 @@ mod directive;
 pub mod file;
 pub mod modules;
 mod overload;
-pub(crate) mod prefixes;
-pub(crate) mod protected_mode;
+pub mod prefixes;
+pub mod protected_mode;
 mod repl_compression;
 pub mod rewrite;
-pub(crate) mod rewrite_plan;
+pub mod rewrite_plan;
 pub mod samples;
 pub mod set;
 mod setting;
-pub(crate) mod source_lines;
+pub mod source_lines;
 mod special;
 pub(crate) mod table;
 mod timeseries;

@@ -58,7 +58,7 @@ pub fn rewrite_file(
 
 /// Like [`rewrite_file`], but follows `plan`. Given `dir_after`, each relative `include` of a redis.conf keeps the
 /// directory from which it is resolved.
-pub(crate) fn rewrite_file_from(
+pub fn rewrite_file_from(
     dir_after: Option<DirResolver<'_>>,
     plan: &RewritePlan,
     path: &[u8],

@@ -7,7 +7,7 @@ pub mod error;
 pub mod output;
 pub mod parser;
 pub mod reply;
-pub(crate) mod spelling;
+pub mod spelling;
 
 pub use error::CommandError;
 pub use output::Output;

@@ -4,7 +4,7 @@
 
 mod bound;
 mod detached;
-pub(crate) mod spill;
+pub mod spill;
 
 pub use detached::{Chunk, Detached};
 

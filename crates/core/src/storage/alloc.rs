@@ -232,7 +232,7 @@ pub fn thread_balance() -> i64 {
 /// The bytes that this thread has ever allocated, in usable sizes.
 #[cfg(not(any(miri, fuzzing)))]
 #[inline]
-pub(crate) fn thread_allocated_bytes() -> u64 {
+pub fn thread_allocated_bytes() -> u64 {
     let (allocated, _) = COUNTERS.get().unwrap_or_else(find_counters);
     // SAFETY: as in `thread_balance`.
     unsafe { *allocated }
@@ -240,7 +240,7 @@ pub(crate) fn thread_allocated_bytes() -> u64 {
 
 /// Without jemalloc nothing is counted.
 #[cfg(any(miri, fuzzing))]
-pub(crate) fn thread_allocated_bytes() -> u64 {
+pub fn thread_allocated_bytes() -> u64 {
     0
 }
 
@@ -518,7 +518,7 @@ pub fn dirty_bytes() -> usize {
 }
 
 /// The allocator's memory that holds no allocation.
-pub(crate) fn slack() -> Slack {
+pub fn slack() -> Slack {
     let stats = allocator_stats();
     Slack::new(stats.active.saturating_sub(stats.allocated), dirty_bytes_of(&stats))
 }

@@ -24,13 +24,15 @@ use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ptr::NonNull;
 
-use super::Object;
 use super::alloc::{self, good_size};
 use super::compressed::CompressedRef;
 use super::encoding::tag;
 use super::loan::LentString;
 use super::prefetch::prefetch;
-use super::template;
+use super::{Object, template};
+
+/// The length of the longest key. An entry stores that length in four bytes.
+pub const KEY_BYTES_MAX: usize = u32::MAX as usize;
 
 pub use self::edit::{EntryMut, InlineRegion};
 pub use super::encoding::{Encoding, Type};

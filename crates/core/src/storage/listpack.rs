@@ -17,7 +17,7 @@
 //! Readers take `&[u8]`, writers any [`ByteRegion`]. Elements are addressed by the offset of their entry. All functions
 //! but [`validate`] assume a valid listpack; on any other bytes they may panic, but read nothing out of bounds.
 
-pub(crate) mod backlen;
+pub mod backlen;
 mod entry;
 
 use super::decimal::parse_canonical;
@@ -404,7 +404,7 @@ pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
 }
 
 /// A new listpack of these elements.
-pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> Vec<u8> {
+pub fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> Vec<u8> {
     let mut lp = vec![0; 1024];
     let mut len = HEADER;
     let mut count = 0;
@@ -421,7 +421,7 @@ pub(crate) fn from_elements<'e>(elements: impl Iterator<Item = Element<'e>>) -> 
 }
 
 /// Builds a listpack from the strings and integers of a packed sequence, faster than `from_elements`.
-pub(crate) fn from_packed(items: &[u8]) -> Vec<u8> {
+pub fn from_packed(items: &[u8]) -> Vec<u8> {
     /// A copy of constant size needs no `memcpy` call.
     const BLOCK: usize = 32;
     let count = packed::count(items);

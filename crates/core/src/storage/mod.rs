@@ -3,10 +3,10 @@
 //! `types` and `keyspace`.
 #![allow(unsafe_code)]
 
-pub(crate) mod address_space;
-pub(crate) mod adoption;
+pub mod address_space;
+pub mod adoption;
 pub mod alloc;
-pub(crate) mod arena;
+pub mod arena;
 pub mod array;
 pub mod block;
 pub mod compressed;
@@ -20,12 +20,12 @@ pub mod entry;
 pub mod expiry;
 pub mod frozen;
 pub(crate) mod growth;
-pub(crate) mod headroom;
+pub mod headroom;
 pub mod incoming;
 pub mod intset;
 pub mod large;
 pub mod listpack;
-pub(crate) mod loan;
+pub mod loan;
 pub mod malformed;
 pub mod module;
 pub mod mover;
@@ -35,14 +35,14 @@ pub mod owned;
 pub mod packed;
 mod page_set;
 pub mod paged;
-pub(crate) mod pass;
-pub(crate) mod prefetch;
+pub mod pass;
+pub mod prefetch;
 pub mod quicklist;
 pub mod region;
 pub mod segment_view;
 pub mod shared;
 pub(crate) mod simd;
-pub(crate) mod size_class;
+pub mod size_class;
 mod size_sample;
 pub mod stream;
 pub mod table;

@@ -6,8 +6,8 @@
 //! and their numbers are then reused. The number and size of templates are bounded: at the limit, further hashes store
 //! their own field names.
 
-pub(crate) mod hint;
-pub(crate) mod sweep;
+pub mod hint;
+pub mod sweep;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -309,7 +309,7 @@ fn owners_of(value: &[u8]) -> Option<&'static AtomicUsize> {
 }
 
 /// The number of templates, and the bytes of their names.
-pub(crate) fn totals() -> (usize, usize) {
+pub fn totals() -> (usize, usize) {
     lock().as_ref().map_or((0, 0), |known| (known.templates.len(), known.bytes))
 }
 

@@ -242,7 +242,7 @@ pub(super) fn presize(entry: &mut EntryMut<'_>, words: &[&[u8]], limits: Limits,
 }
 
 /// Frees the spare capacity of a large hash or set, as when it was sized for elements that turned out to be duplicates.
-pub(crate) fn shrink_to_fit(entry: &mut EntryMut<'_>) {
+pub fn shrink_to_fit(entry: &mut EntryMut<'_>) {
     if let Some(Object::Dict(dict)) = entry.object_mut() {
         dict.shrink_to_fit();
     }

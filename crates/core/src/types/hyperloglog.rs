@@ -133,7 +133,7 @@ pub fn registers(bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
 }
 
 /// Raises each of the registers in `union` to its value in `bytes`.
-pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
+pub fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
     if layout(bytes)? == Layout::Dense {
         simd::raise_to_sixes(union, &bytes[HEADER..]);
         return Ok(());
@@ -155,7 +155,7 @@ pub(crate) fn merge(union: &mut [u8], bytes: &[u8]) -> Result<(), Invalid> {
 }
 
 /// A dense HyperLogLog with the header of `old` and these registers.
-pub(crate) fn dense(old: &[u8], registers: &[u8]) -> Vec<u8> {
+pub fn dense(old: &[u8], registers: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; DENSE_LEN];
     bytes[..HEADER].copy_from_slice(&old[..HEADER]);
     bytes[4] = 0;
@@ -196,7 +196,7 @@ pub fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max: usize) ->
 
 /// Raises each register to its value in `registers`. The bytes are the same as after `raise` for each of them, but the
 /// runs of a sparse HyperLogLog are scanned only once.
-pub(crate) fn raise_all(bytes: &mut Vec<u8>, registers: &[u8], sparse_max: usize) -> Result<(), Invalid> {
+pub fn raise_all(bytes: &mut Vec<u8>, registers: &[u8], sparse_max: usize) -> Result<(), Invalid> {
     const BLOCK: usize = 16;
     let mut cursor = RunCursor::first();
     for (block, values) in registers.as_chunks::<BLOCK>().0.iter().enumerate() {

@@ -2,32 +2,32 @@
 //! `keyspace` and `commands`.
 
 pub mod array;
-pub(crate) mod bit_operation;
+pub mod bit_operation;
 pub mod bitmap;
 pub mod compression;
 pub mod digest;
 pub mod filter;
 pub mod geo;
-pub(crate) mod geo_circle;
-pub(crate) mod geo_polygon;
+pub mod geo_circle;
+pub mod geo_polygon;
 pub mod hash;
-pub(crate) mod hash_template;
+pub mod hash_template;
 pub mod hyperloglog;
 pub mod json;
 pub mod list;
-pub(crate) mod list_compression;
-pub(crate) mod lookup;
+pub mod list_compression;
+pub mod lookup;
 pub mod module;
 mod name_index;
 pub mod set;
-pub(crate) mod set_expiry;
+pub mod set_expiry;
 pub mod sketch;
 pub mod stream;
 pub mod string;
-pub(crate) mod string_edit;
-pub(crate) mod subkey;
-pub(crate) mod suggestions;
-pub(crate) mod timeseries;
+pub mod string_edit;
+pub mod subkey;
+pub mod suggestions;
+pub mod timeseries;
 pub mod vectors;
 pub mod zset;
 

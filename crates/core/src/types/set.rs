@@ -5,10 +5,9 @@
 use crate::base::hash::HashSeed;
 use crate::storage::decimal::parse_canonical;
 use crate::storage::dict::Dict;
-use crate::storage::intset;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
-use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
+use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value, intset};
 
 use super::set_expiry::{self, ExpiringSet, Member};
 use super::{Limits, PACKED_BYTES_MAX};
@@ -117,7 +116,7 @@ pub fn new_value(first: &[u8], count: usize, limits: SetLimits, seed: HashSeed) 
 }
 
 /// Like `new_value`, for these members. A set of long members is allocated at its final size.
-pub(crate) fn new_value_for(members: &[&[u8]], limits: SetLimits, seed: HashSeed) -> NewValue<'static> {
+pub fn new_value_for(members: &[&[u8]], limits: SetLimits, seed: HashSeed) -> NewValue<'static> {
     let first = members.first().copied().unwrap_or_default();
     if first.len() <= limits.packed.bytes || parse_canonical(first).is_some() {
         return new_value(first, members.len(), limits, seed);

@@ -3,10 +3,10 @@
 //!
 //! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::defrag`).
 
-use russet_core::internal::PassGain;
 use russet_timeseries::IndexEntry;
 
 use crate::storage::mover::Mover;
+use crate::storage::pass::PassGain;
 use crate::storage::table::defrag::Unfinished;
 
 use super::Keyspace;

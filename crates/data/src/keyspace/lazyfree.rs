@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use russet_core::internal::{contain_panic, flush_thread_cache};
-
 use crate::base::account::{Account, Charge, Ledger};
+use crate::base::contain::contain_panic;
 use crate::base::hash::HashSeed;
+use crate::storage::arena::flush_thread_cache;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value, alloc};
 
 use super::DbState;

@@ -9,10 +9,10 @@
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
 
 mod access;
-pub(crate) mod access_hints;
-pub(crate) mod adaptive;
-pub(crate) mod cache_stats;
-pub(crate) mod capacity;
+pub mod access_hints;
+pub mod adaptive;
+pub mod cache_stats;
+pub mod capacity;
 pub mod compression;
 pub mod db;
 pub mod defrag;
@@ -22,7 +22,7 @@ pub mod expire;
 pub(crate) mod features;
 pub mod fields;
 mod footprint;
-pub(crate) mod idempotency;
+pub mod idempotency;
 pub mod indexes;
 mod key_filter;
 mod key_scan;
@@ -36,8 +36,8 @@ mod piece;
 mod pinned;
 pub mod retention;
 pub mod s3fifo;
-pub(crate) mod size_histograms;
-pub(crate) mod sizing;
+pub mod size_histograms;
+pub mod sizing;
 mod slot_export;
 mod slot_import;
 pub mod slots;

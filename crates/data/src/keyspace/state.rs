@@ -5,7 +5,6 @@
 //! Deliberately absent: events, the snapshot (`Db` and `Keyspace` announce a change before they make it), freeing removed
 //! entries.
 
-use russet_core::internal::flush_thread_cache;
 use russet_timeseries::IndexEntry;
 
 use super::idempotency::IdempotentStreams;
@@ -13,6 +12,7 @@ use super::labels::SeriesAndSuggestions;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
+use crate::storage::arena::flush_thread_cache;
 use crate::storage::expiry::ExpiryIndex;
 use crate::storage::mover::Mover;
 use crate::storage::stream::Stream;

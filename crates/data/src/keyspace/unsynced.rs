@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::internal::Table;
-
 use crate::base::commit::CommitEpoch;
+use crate::base::table::Table;
 
 /// A hash value that stands for all function libraries, which are tracked like a single key.
 const LIBRARIES: u64 = u64::MAX;

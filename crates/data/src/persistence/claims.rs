@@ -2,7 +2,7 @@
 //! server claims a file by locking a hidden file beside it, such as `.dump.rdb.lock`. The data file cannot hold the
 //! lock, since each save replaces it. Nothing is enforced on file systems without locks.
 
-pub(crate) mod lock_file;
+pub mod lock_file;
 
 use std::path::PathBuf;
 use std::sync::Arc;

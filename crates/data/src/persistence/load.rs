@@ -124,7 +124,7 @@ impl RdbSource {
         while self.pending.len() < workers.pending_max() {
             let Some(mut part) = self.loader.split_off(BATCH_KEYS, BATCH_BYTES / 2) else { return false };
             self.pending.push_back(workers.submit(move || {
-                russet_core::internal::use_data_arena();
+                crate::storage::arena::use_data_arena();
                 let mut keys = Vec::with_capacity(BATCH_KEYS + 1);
                 while let Some(Item::Key(key)) = part.next_item()? {
                     keys.push(key);
@@ -320,7 +320,7 @@ impl LoadJob {
 impl Job for LoadJob {
     fn run(&mut self, wait: Wait) -> Progress {
         if wait == Wait::Block {
-            russet_core::internal::use_data_arena();
+            crate::storage::arena::use_data_arena();
         }
         loop {
             let loaded = match self.unsent.take() {

@@ -12,12 +12,12 @@ pub mod load;
 pub mod pace;
 pub mod pinned;
 pub mod rdb;
-pub(crate) mod reserve;
+pub mod reserve;
 pub mod slot_stream;
 pub mod snapshot;
 pub mod state;
 pub mod state_file;
-pub(crate) mod workers;
+pub mod workers;
 
 pub use backup::Backup;
 pub use state::Persistence;

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use russet_core::internal::contain_panic;
-
+use crate::base::contain::contain_panic;
 use crate::base::disk::{Disk, append_all, parent, reason};
 use crate::base::host::{Host, Readers};
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};

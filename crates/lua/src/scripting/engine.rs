@@ -271,7 +271,7 @@ impl Engine {
 
     /// Runs the following scripts with this user's random numbers and settings.
     #[inline]
-    pub(crate) fn switch_user(&mut self, user: &Arc<ScriptUser>) {
+    pub fn switch_user(&mut self, user: &Arc<ScriptUser>) {
         if !self.user.as_ref().is_some_and(|current| Arc::ptr_eq(current, user)) {
             self.user = Some(user.clone());
             self.execute(Request::SwitchUser(user.clone()));
@@ -313,7 +313,7 @@ impl Engine {
 
     /// After a tick: takes the next bytes of the script's reply, if it is long. `End::Reply` has the bytes that were not
     /// taken. If the script fails instead, the caller must discard the parts.
-    pub(crate) fn take_reply_part(&mut self) -> Option<Vec<u8>> {
+    pub fn take_reply_part(&mut self) -> Option<Vec<u8>> {
         Some(std::mem::take(&mut self.reply_part)).filter(|part| !part.is_empty())
     }
 
@@ -324,7 +324,7 @@ impl Engine {
 
     /// Collects some garbage if the state has been idle since the previous call. A state that runs scripts collects
     /// between them instead.
-    pub(crate) fn collect_if_idle(&mut self) {
+    pub fn collect_if_idle(&mut self) {
         if !self.was_used && !self.is_running {
             self.execute(Request::Collect);
         }

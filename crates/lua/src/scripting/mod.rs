@@ -21,7 +21,7 @@ pub mod structs;
 mod tables;
 #[cfg(test)]
 mod tests;
-pub(crate) mod user;
+pub mod user;
 pub mod words;
 
 pub use cache::{ScriptCache, Sha, Stay};

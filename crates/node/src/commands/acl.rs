@@ -3,8 +3,7 @@
 
 use std::path::Path;
 
-use russet_server::internal::{check_user, external_users, load_acl_file, next_start, role_text};
-
+use crate::acl::roles::role_text;
 use crate::acl::selector::Selector;
 use crate::acl::{self, DEFAULT_USER, User, catalog, file};
 use crate::base::host::Readers;
@@ -12,7 +11,10 @@ use crate::base::number::format_f64;
 use crate::base::shown::shown;
 use crate::base::{disk, log, sha};
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context, permission};
+use crate::server::permission::check_user;
+use crate::server::{
+    Command, CommandResult, Handler, Outcome, Server, ServerContext, context, external_users, next_start, permission,
+};
 use crate::spec::*;
 
 use super::{acl_roles, help};
@@ -375,7 +377,7 @@ fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     let content = content.map_err(|error| CommandError::err(file::unreadable(&path, &error)))?;
     next_start::check_acl_file(cx.server, &content).map_err(CommandError::err)?;
     let new = permission::new_channels(&cx.server.config);
-    load_acl_file(&mut cx.server.acl, &path, &content, new).map_err(CommandError::err)?;
+    file::load(&mut cx.server.acl, &path, &content, new).map_err(CommandError::err)?;
     next_start::note_files_changed(cx.server);
     let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.ok();

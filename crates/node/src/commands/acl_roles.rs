@@ -1,11 +1,9 @@
 //! The subcommands of ACL that manage roles, as in Valkey 9.2.
 
-use russet_server::internal::{external_users, next_start};
-
 use super::acl::{permission_fields, write_permissions};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, permission};
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, external_users, next_start, permission};
 use crate::spec::*;
 
 const READING: CommandInfo = CommandInfo {

@@ -4,19 +4,19 @@ use smallvec::SmallVec;
 
 use std::ops::Range;
 
-use russet_core::internal::{Headroom, change_ranges};
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::headroom::Headroom;
 use crate::storage::{EntryRef, Shared, Type};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
+use crate::types::string_edit::change_ranges;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] =
@@ -510,7 +510,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     }
     check_growth(cx, len)?;
     let strings: SmallVec<[_; 4]> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
-    let result = Shared::new(russet_core::internal::combine_bits(operation, &strings));
+    let result = Shared::new(crate::types::bit_operation::combine_bits(operation, &strings));
     drop(strings);
     if is_newer_operation {
         cx.propagation.note_feature(Feature::BitOperations);

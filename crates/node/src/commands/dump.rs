@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use std::rc::Rc;
 
-use russet_core::internal::{TEMPLATE_RESTORE, has_sized_cells, restore_template};
-use russet_data::internal::{dump_for_redis_7_0, is_intact_payload, is_newer_payload};
-use russet_protocols::internal::Feature;
-
 use crate::config::RdbVersionCheck;
 use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
+use crate::persistence::rdb::encode::dump_for_redis_7_0;
+use crate::persistence::rdb::redis_8_12::{is_intact_payload, is_newer_payload};
 use crate::persistence::rdb::{VERSION_VALKEY, code, decode, encode, module, sliced_dump, version_of};
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
+use crate::resp::spelling::TEMPLATE_RESTORE;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
@@ -21,9 +21,12 @@ use crate::spec::*;
 use crate::storage::module::TOO_LARGE;
 use crate::storage::{EntryRef, Object, OwnedEntry, Type, Value};
 use crate::types::hash::{HashRef, next_field_expiry};
+use crate::types::hash_template::restore_template;
+use crate::types::sketch::count_min::has_sized_cells;
 
 use super::array::ARRAYS;
-use super::sketch::{MemoryLimit, count_min::CELL_SIZES};
+use super::sketch::MemoryLimit;
+use super::sketch::count_min::CELL_SIZES;
 use super::subkey_expiry::{FIELD_EXPIRY, MEMBER_EXPIRY};
 use super::vectors::VECTOR_SETS;
 
@@ -312,7 +315,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let mut limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
     limits.paged_bytes_max = MemoryLimit::of(cx).budget(0).0;
-    let head = Head { key, expire, lru: russet_data::internal::restored_bits(&mut cx.db, key, options.access) };
+    let head = Head { key, expire, lru: crate::keyspace::adaptive::restored_bits(&mut cx.db, key, options.access) };
     let mut entry = decode::payload(payload, head, &limits).map_err(|bad| {
         if bad.what == TOO_LARGE {
             return CommandError::coded("OOM the restored value would exceed the available memory");

@@ -2,8 +2,6 @@
 
 use std::fmt::{self, Debug};
 
-use russet_server::internal::parse_scan_cursor;
-
 use crate::base::glob::{self, Case};
 use crate::base::number;
 use crate::base::rng::Rng;
@@ -13,6 +11,7 @@ use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::server::DataContext;
 use crate::server::context::{Args, integer};
+use crate::server::scan_cursor::parse_scan_cursor;
 use crate::spec::Group;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryRef, OwnedEntry, Value};

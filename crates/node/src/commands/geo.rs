@@ -1,6 +1,5 @@
 //! Geospatial indexes: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
 
-use russet_core::internal::{Circle, Lookup, Polygon};
 use smallvec::SmallVec;
 
 use std::ops::Bound;
@@ -15,6 +14,9 @@ use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::types::geo::{Point, Shape};
+use crate::types::geo_circle::Circle;
+use crate::types::geo_polygon::Polygon;
+use crate::types::lookup::Lookup;
 use crate::types::zset::{Direction, ZsetRef, compare};
 
 /// The commands of this family.

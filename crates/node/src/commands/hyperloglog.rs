@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use russet_core::internal::{dense_hyperloglog, merge_hyperloglog, raise_hyperloglog};
-
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
@@ -11,7 +9,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::{EntryRef, Type};
 use crate::types::hyperloglog::{self as hll, Invalid, Layout};
-use crate::types::{bitmap, string};
+use crate::types::{bitmap, hyperloglog, string};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[PFADD, PFCOUNT, PFDEBUG, PFMERGE, PFSELFTEST];
@@ -226,7 +224,7 @@ fn union_of(cx: &mut DataContext<'_>, keys: &[&[u8]]) -> Result<(Vec<u8>, bool),
     for key in keys {
         let Some(bytes) = read(cx, key)? else { continue };
         dense |= hll::layout(&bytes) == Ok(Layout::Dense);
-        merge_hyperloglog(&mut union, &bytes).map_err(invalid_error)?;
+        hyperloglog::merge(&mut union, &bytes).map_err(invalid_error)?;
     }
     Ok((union, dense))
 }
@@ -236,9 +234,9 @@ fn pfmerge(cx: &mut DataContext<'_>) -> CommandResult {
     let sparse_max = sparse_max(cx);
     let (union, dense) = union_of(cx, &cx.argv[1..])?;
     let old = bytes_of(cx.db.lookup_before_write(key))?.unwrap_or_else(|| hll::new().into());
-    let mut bytes = if dense { dense_hyperloglog(&old, &union) } else { old.into_owned() };
+    let mut bytes = if dense { hyperloglog::dense(&old, &union) } else { old.into_owned() };
     if !dense {
-        raise_hyperloglog(&mut bytes, &union, sparse_max).map_err(invalid_error)?;
+        hyperloglog::raise_all(&mut bytes, &union, sparse_max).map_err(invalid_error)?;
     }
     hll::invalidate_cache(&mut bytes);
     store(cx, key, &bytes);

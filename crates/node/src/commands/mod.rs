@@ -38,10 +38,9 @@ mod unexpired;
 pub mod vectors;
 pub mod zset;
 
-use russet_data::internal::cache_stats::set_inspecting;
-
 use crate::config::file::Role;
 use crate::keyspace::Notify;
+use crate::keyspace::cache_stats::set_inspecting;
 use crate::server::{Command, CommandResult, CommandTable, DataContext};
 
 /// Every command of the server, by family.

@@ -1,8 +1,5 @@
 //! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/internals/proxy.md has the protocol.
 
-use russet_server::internal::audit;
-use russet_server::internal::proxy;
-
 use super::cluster::scan;
 use super::scripting::compile;
 use crate::base::number::parse_u64;
@@ -11,8 +8,8 @@ use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Stay;
-use crate::server::proxy::{Condition, Guard, PROTOCOL_VERSION};
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, permission};
+use crate::server::proxy::{Condition, Guard, PROTOCOL_VERSION, handlers};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, permission};
 use crate::spec::*;
 
 pub const COMMANDS: &[Command] = &[Command {
@@ -173,7 +170,7 @@ const KEYSPACE: Command = Command {
         ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
-        cx.reply.bulk(proxy::keyspace_lines(cx.server).as_bytes());
+        cx.reply.bulk(handlers::keyspace_lines(cx.server).as_bytes());
         Ok(Outcome::Done)
     }),
 };

@@ -1,17 +1,15 @@
 //! Publish and subscribe: messages to the subscribers of a channel, a pattern or a shard channel.
 
-use russet_protocols::internal::fits_cluster_bus;
-use russet_server::internal::check_client_state;
-use russet_server::internal::proxy;
-
 use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
+use crate::cluster::wire;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
 use crate::server::client::messages;
-use crate::server::proxy::is_relayed;
+use crate::server::proxy::{handlers, is_relayed};
 use crate::server::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
 
 use super::help;
@@ -317,7 +315,7 @@ fn unsubscribe(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
-    if cx.server.cluster.is_some() && !fits_cluster_bus(cx.argv[1], cx.argv[2]) {
+    if cx.server.cluster.is_some() && !wire::fits_packet(cx.argv[1], cx.argv[2]) {
         return Err(CommandError::err("In a cluster, a message and its channel must not exceed 1 GiB in total"));
     }
     // Drop the message: sentinels would mistake it for a synchronous replication request from this server.
@@ -444,7 +442,7 @@ fn count(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
     for name in &cx.argv[2..] {
         cx.reply.bulk(name);
         let count = if is_for_proxy(cx) {
-            proxy::subscriber_count(cx.server, kind, name)
+            handlers::subscriber_count(cx.server, kind, name)
         } else {
             cx.server.pubsub.listeners(kind, name).len()
         };

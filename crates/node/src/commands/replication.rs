@@ -1,25 +1,22 @@
 //! Replication commands: REPLICAOF, ROLE, and the protocol between master and replica (REPLCONF, PSYNC, SYNC).
 
-use russet_protocols::internal::compression;
-use russet_server::internal::config_rewrite;
-
 use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
+use crate::replication::compression;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;
 use crate::replication::sync_replication::wire::Introduction;
 use crate::resp::CommandError;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, config_rewrite, context};
 use crate::service::event::Event;
-use crate::service::pinned;
 use crate::service::replication::{
     ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica, stale_master,
 };
 use crate::service::sync_replication::SyncContext;
-use crate::service::{commit, sync_replication};
+use crate::service::{commit, pinned, sync_replication};
 use crate::spec::*;
 
 /// All commands of the family.
@@ -256,7 +253,7 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
             b"sync-shard" => sync_replication::master::check_shard(cx.server, cx.client, value)?,
             b"access-ack" if is_replica => {
-                russet_server::internal::access_hints::handle_ack(cx.server, cx.client);
+                crate::service::replication::access_hints::handle_ack(cx.server, cx.client);
                 return Ok(Outcome::Done);
             }
             b"getack" => return Ok(Outcome::Done),
@@ -429,7 +426,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }
-    russet_server::internal::check_replica_version(cx.server, cx.client)?;
+    crate::service::replication::older_replicas::check_sync(cx.server, cx.client)?;
     context::integer(cx.argv[2]).inspect_err(|_| {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
@@ -443,7 +440,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.simple(&line);
     }
     // From now on the replica can confirm writes, so a crash must find it in the record.
-    russet_server::internal::update_last_run(cx.server);
+    crate::service::last_run::update(cx.server);
     Ok(Outcome::Done)
 }
 
@@ -492,7 +489,7 @@ fn sync(cx: &mut ServerContext<'_>) -> CommandResult {
         // A client that has announced PSYNC2 is a server whose PSYNC has failed. Other clients of SYNC are tools.
         let is_server = cx.server.replication.replicas.get(cx.client.0).is_some_and(|replica| replica.capa_psync2);
         if is_server {
-            russet_server::internal::check_replica_version(cx.server, cx.client)?;
+            crate::service::replication::older_replicas::check_sync(cx.server, cx.client)?;
         }
         master::begin_old_sync(cx.server, index);
     }

@@ -1,7 +1,5 @@
 //! Sentinel-only commands, and commands that behave differently on a sentinel.
 
-use russet_server::internal::next_start;
-
 use crate::base::glob::{Case, is_match};
 use crate::base::number::{parse_i64, parse_u64};
 use crate::config::{Directive, Origin};
@@ -9,7 +7,7 @@ use crate::resp::{CommandError, Reply};
 use crate::sentinel::{
     ConfigRefusal, Crash, FailoverRefusal, Fields, HELLO_CHANNEL, Hello, MonitorRefusal, Reason, Sentinel, SetRefusal,
 };
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, next_start};
 use crate::service::sentinel::{apply_outputs, refuse_script};
 use crate::service::sync_replication;
 use crate::spec::*;

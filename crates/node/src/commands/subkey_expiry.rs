@@ -1,15 +1,14 @@
 //! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
-use russet_core::internal::{Expiries, Lookup, subkey};
-use russet_protocols::internal::Feature;
-
 use crate::base::number;
 use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue};
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;
-use crate::types::hash;
+use crate::types::lookup::{Expiries, Lookup};
+use crate::types::{hash, subkey};
 
 /// The subkeys of one type, and the names of their commands and events.
 pub(super) struct Subkeys {

@@ -1,16 +1,15 @@
 //! The suggestion dictionaries of RediSearch. Unlike indexes, they are keys.
 
-use russet_core::internal::Suggestions;
-use russet_protocols::internal::Feature;
-
 use crate::base::number::{format_f64, parse_f64, parse_i64};
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
 use crate::types::module;
+use crate::types::suggestions::Suggestions;
 
 pub(super) const COMMANDS: &[Command] = &[FT_SUGADD, FT_SUGDEL, FT_SUGGET, FT_SUGLEN];
 

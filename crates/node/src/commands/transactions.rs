@@ -1,13 +1,14 @@
 //! Transactions: MULTI queues commands, and EXEC runs them unless a watched key has changed.
 
-use russet_server::internal::check_client_state;
-use russet_server::internal::{ExecCondition, parse_exec_conditions};
-
 use super::string::condition::Condition;
 use crate::resp::CommandError;
 use crate::server::client::watch::Watched;
 use crate::server::client::{tracking, transaction};
-use crate::server::{ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::exec_conditions::ExecCondition;
+use crate::server::{
+    ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext, exec_conditions,
+};
+use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
 
 /// The commands of this family.
@@ -85,7 +86,7 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Do all conditions of the EXEC request hold?
 fn conditions_hold(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
-    let conditions = parse_exec_conditions(cx.argv).ok_or(CommandError::Syntax)?;
+    let conditions = exec_conditions::parse(cx.argv).ok_or(CommandError::Syntax)?;
     let db = cx.db_index();
     let mut db = cx.server.keyspace.db(db);
     for (key, condition) in conditions {

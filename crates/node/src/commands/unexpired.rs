@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use russet_core::internal::subkey;
-
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
 use crate::keyspace::db::is_due;
@@ -13,6 +11,7 @@ use crate::storage::listpack::Element;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value};
 use crate::types::hash::{next_field_expiry, pop_due};
 use crate::types::set::SetRef;
+use crate::types::subkey;
 
 use super::elements::{LONG_MIN, RandomCount};
 

@@ -3,14 +3,14 @@
 
 use std::path::Path;
 
-use russet_data::internal::StateKind;
-use russet_server::internal::{disk_stall, failback_facts, reconnect};
-
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
+use crate::persistence::reserve::StateKind;
 use crate::server::client::wake;
 use crate::server::{Action, ClientIndex, PauseCause, Server, slot_transfer};
-use crate::service::cluster::{handle_event, readiness};
+use crate::service::cluster::failback::failback_facts;
+use crate::service::cluster::{handle_event, readiness, reconnect};
+use crate::service::disk_stall;
 use crate::service::replication::replica;
 use crate::service::sync_replication::{SyncContext, voting};
 
@@ -234,7 +234,7 @@ impl Node {
             Event::Replicate { host, port, has_moved: false } => replica::follow(server, host, *port),
             Event::Replicate { host, port, has_moved: true } => replica::follow_moved(server, host, *port),
             Event::Promoted => {
-                russet_server::internal::apply_held_stream(server);
+                crate::service::replication::replica::apply_held(server);
                 replica::promote(server);
                 self.pause_writes_until_saved();
             }

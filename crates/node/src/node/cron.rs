@@ -1,21 +1,21 @@
 //! Background work: deleting expired keys, closing idle clients, sampling rates and enforcing memory limits.
 
-use russet_core::internal::{SHRINK_INTERVAL_US, Table};
-use russet_server::internal::{expire_own_keys, has_own_expired_keys, task, uploads};
-
 use crate::base::account::{Account, Charge};
+use crate::base::table::{SHRINK_INTERVAL_US, Table};
 use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
+use crate::keyspace::size_histograms::SizeHistograms;
 use crate::server::client::tracking;
 use crate::server::metrics::history;
 use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
+use crate::service::memory::uploads;
+use crate::service::replication::replica::expire::{expire_own_keys, has_own_expired_keys};
 use crate::service::replication::{master, replica};
 use crate::service::slot_migration::export;
-use crate::service::{PersistenceContext, search};
-use crate::service::{aof, shutdown, snapshot, sync_replication};
+use crate::service::{PersistenceContext, aof, search, shutdown, snapshot, sync_replication, task};
 use crate::time_share;
 
 use super::{Node, settle};
@@ -242,7 +242,7 @@ impl Node {
             return;
         }
         if let Some(last) = self.cron.last.replace(now.mono) {
-            russet_server::internal::log_progress(&self.server, last);
+            crate::service::progress::log_progress(&self.server, last);
         }
         let server = &mut self.server;
         if cfg!(debug_assertions) || server.ext().checks_invariants {
@@ -280,22 +280,22 @@ impl Node {
             settle(server);
         }
         server.keyspace.forget_empty_databases();
-        russet_data::internal::maintain_adaptive(&mut server.keyspace);
-        russet_data::internal::shrink_keyspace_tables(&mut server.keyspace);
+        crate::keyspace::adaptive::maintain_adaptive(&mut server.keyspace);
+        crate::keyspace::capacity::shrink_keyspace_tables(&mut server.keyspace);
         if server.debug.active_expire {
-            russet_data::internal::free_idempotency_records(&mut server.keyspace);
+            crate::keyspace::idempotency::free_idempotency_records(&mut server.keyspace);
         }
         for engine in [&mut server.scripting.eval, &mut server.scripting.functions].into_iter().flatten() {
-            russet_lua::internal::collect_idle_garbage(engine);
+            engine.collect_if_idle();
         }
         server.keyspace.compression.cron(now.mono);
         history::cron(server);
-        russet_server::internal::advance_size_histograms(server);
-        let limit = russet_server::internal::cache_stats::limit_of(server);
-        russet_data::internal::cache_stats::cron(&mut server.keyspace, limit);
+        server.with_size_histograms(SizeHistograms::advance);
+        let limit = crate::dispatch::memory::cache_limit(server);
+        crate::keyspace::cache_stats::cron(&mut server.keyspace, limit);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
-        russet_server::internal::sweep_tracking_table(&mut self.server);
+        crate::server::client::tracking::sweep(&mut self.server);
         if now.mono >= self.cron.shrink_at {
             self.shrink_tables();
         }
@@ -303,11 +303,11 @@ impl Node {
         aof::cron(&mut self.server);
         backup::cron(&mut PersistenceContext::of(&mut self.server));
         crate::service::replication::stale_master::advance(&mut self.server);
-        russet_server::internal::update_last_run(&mut self.server);
-        russet_server::internal::reserves::cron(&mut self.server);
+        crate::service::last_run::update(&mut self.server);
+        crate::service::reserves::cron(&mut self.server);
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
-        russet_server::internal::access_hints::cron(&mut self.server);
+        crate::service::replication::access_hints::cron(&mut self.server);
         self.failback_cron();
         migrate::cron(&mut self.server);
         repair::cron(&mut self.server);
@@ -320,7 +320,7 @@ impl Node {
 
     /// Releases the unused capacity of the node's tables and queues, and charges the rest as working memory.
     fn shrink_tables(&mut self) {
-        let bytes = russet_server::internal::shrink_tables(&mut self.server)
+        let bytes = crate::server::capacity::shrink_tables(&mut self.server)
             + self.batch.shrink_buffers()
             + self.scheduler.shrink_buffers();
         self.cron.table_charge = Some(self.server.keyspace.ledger().charge(Account::Connections, bytes));

@@ -68,7 +68,7 @@ impl Node {
         }
         unblock::forget_blocked(server, id);
         transaction::discard(server, index);
-        russet_server::internal::uploads::end(server, index);
+        crate::service::memory::uploads::end(server, index);
         tracking::leave(server, id);
         memory::forget_memory(&mut server.clients, &mut server.client_memory, id);
         let event = master::forget(&mut ReplicationContext::of(server), id);

@@ -2,17 +2,16 @@
 //! and entries of their keys are prefetched. Then the requests are executed in order, for a slice of time: the rest of
 //! a long pipeline waits until the other clients have been served. A slice covers at least 16 KiB of input.
 
-use russet_core::internal::Table;
-use russet_server::internal::uploads;
 use smallvec::SmallVec;
 
-use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, unblock};
+use crate::base::table::Table;
+use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, oversized, unblock};
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
-use crate::server::client::Partial;
-use crate::server::client::wake;
+use crate::server::client::{Partial, wake};
 use crate::server::context::BigArg;
 use crate::server::{ClientFlags, ClientIndex, Server};
+use crate::service::memory::uploads;
 use crate::service::shutdown;
 use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
@@ -701,7 +700,7 @@ impl Node {
             }
             self.batch.turn_requests += 1;
             match uploads::is_oversized(&self.server, client_index) {
-                true => uploads::refuse(&mut self.server, client_index, &argv),
+                true => oversized::refuse(&mut self.server, client_index, &argv),
                 false => execute_request(&mut self.server, client_index, &argv, &bigs),
             }
         };
@@ -813,7 +812,9 @@ pub(super) const fn stopped() -> ClientFlags {
 /// Dispatches a request, and calls the service that completes it if there is one.
 #[inline(always)]
 fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
-    russet_server::internal::before_request(server, index, argv[0]);
+    if server.is_replica() {
+        crate::service::replication::replica::before_request(server, index, argv[0]);
+    }
     match dispatch::execute_request(server, index, argv, bigs) {
         Dispatched::Done(flow) => return flow,
         Dispatched::Import(id) => import::take(server, index, id, argv),

@@ -3,16 +3,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use russet_server::internal::proxy;
-use russet_server::internal::task::{self, SearchContext};
-
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
-use crate::server::proxy::{Proxy, View};
+use crate::server::proxy::{Proxy, View, handlers};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
 use crate::service::slot_migration::{MigrationContext, export, import_redis};
+use crate::service::task;
+use crate::service::task::SearchContext;
 
 use super::Node;
 
@@ -83,7 +82,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_closed(now, link, end)),
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
-            LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy::handle_link_end(proxy, view, link.number, end)),
+            LinkOwner::Proxy => self.with_proxy(|proxy, view| handlers::handle_link_end(proxy, view, link.number, end)),
             LinkOwner::Search => task::links::closed(&mut self.server.search, link.number),
         }
     }
@@ -100,7 +99,7 @@ impl Node {
     pub(super) fn proxy_cron(&mut self) {
         let server = &mut self.server;
         if let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
-            proxy::offer_functions(&mut server.proxy, view, &server.scripting.libraries);
+            handlers::offer_functions(&mut server.proxy, view, &server.scripting.libraries);
             server.proxy.cron(view);
         }
     }
@@ -126,7 +125,7 @@ impl Node {
             LinkOwner::Master => replica::takes_from(&self.server, link),
             LinkOwner::Slots => import_redis::takes_from(&self.server, link.number),
             LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search => true,
-            LinkOwner::Proxy => proxy::takes_from(&self.server.proxy, link.number),
+            LinkOwner::Proxy => handlers::takes_from(&self.server.proxy, link.number),
         }
     }
 }

@@ -17,22 +17,17 @@ mod sentinel;
 mod turn;
 
 pub use links::LinkAddresses;
-pub use read_batch::READ_BYTES_MAX;
-pub use read_batch::{Read, ReadBatch};
+pub use read_batch::{READ_BYTES_MAX, Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
 use std::net::SocketAddr;
 
-use russet_server::internal::{proxy, task};
-
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::hash::KeyOrder;
 use crate::base::host::Host;
-use crate::base::log;
 use crate::base::rng::Rng;
-use crate::base::sha;
 use crate::base::time::{MonoTime, Now};
-use crate::commands;
+use crate::base::{log, sha};
 use crate::config::{Config, ShutdownFlags};
 use crate::dispatch::{compression, deliver, memory, script, unblock};
 use crate::keyspace::Keyspace;
@@ -43,7 +38,7 @@ use crate::server::apply::apply_config;
 use crate::server::client::tracking;
 use crate::server::client::wake::{self, wake_found, wake_freed};
 use crate::server::metrics::Metrics;
-use crate::server::proxy::Proxy;
+use crate::server::proxy::{Proxy, handlers};
 use crate::server::{
     Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Eviction,
     Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
@@ -53,10 +48,10 @@ use crate::service::replication::{failover, full_sync, replica};
 use crate::service::slot_migration::export;
 use crate::service::{
     PersistenceContext, commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue,
-    sync_replication,
+    sync_replication, task,
 };
-use crate::time_share;
 use crate::tracking::Tracking;
+use crate::{commands, time_share};
 
 /// A new connection, as the reactor accepted it.
 #[derive(Clone, Debug, Default)]
@@ -238,7 +233,7 @@ impl Node {
             .ok()
             .filter(|laddr| server.cluster.is_some() && laddr.port() != 0 && proxy_ports.contains(&laddr.port()));
         if proxy_address.is_some() {
-            if proxy::has_left_cluster(server) {
+            if handlers::has_left_cluster(server) {
                 server.stats.rejected_connections += 1;
                 return Err("-CLUSTERDOWN This node has left the cluster; connect to another node\r\n".to_owned());
             }

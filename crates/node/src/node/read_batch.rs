@@ -6,9 +6,8 @@
 
 use std::ops::Range;
 
-use russet_core::internal::Table;
-
 use crate::base::hash::KeyHasher;
+use crate::base::table::Table;
 use crate::resp::Parser;
 use crate::resp::parser::{RequestLimits, Status, parse_complete};
 use crate::server::{ClientId, ClientIndex};
@@ -158,7 +157,7 @@ impl ReadBatch {
     }
 
     /// Releases the unused capacity of the lists, and returns their memory.
-    pub(crate) fn shrink_lists(&mut self) -> usize {
+    pub fn shrink_lists(&mut self) -> usize {
         self.parser.reset();
         self.reads.shrink_if_sparse()
             + self.requests.shrink_if_sparse()

@@ -1,12 +1,10 @@
 //! Queues input that cannot be executed at once, and serves the queue: the rest of long pipelines, the requests of
 //! users above their limit, and under contention all requests. `server::overload` decides the order.
 
-use russet_core::internal::Table;
-use russet_server::internal::uploads;
-
 use super::Node;
 use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
 use super::request_class::{self, Class};
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::dispatch::memory;
 use crate::resp::Parser;
@@ -14,6 +12,7 @@ use crate::server::client::QueuedRead;
 use crate::server::client::blocking::TimeoutReply;
 use crate::server::overload::{Lane, Ticket, UserIndex};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::service::memory::uploads;
 use crate::time_share::{self, TURN_US};
 
 /// While all input is queued, a turn has separate time budgets for reading sockets (`READING_US`) and for executing

@@ -10,10 +10,9 @@
 //! closed ──> connecting ──> handshake ── all replies are `+OK` ──> ready ── it closes ──> quiet ──> closed
 //! ```
 
-use russet_core::internal::Table;
-
 use crate::base::link::LinkId;
 use crate::base::number::parse_u64;
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 
 use super::master_link::{Greeting, login, write_request};

@@ -12,10 +12,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use russet_core::internal::{Content, TempFile, contain_panic};
-
 use crate::base::commit::ReplOffset;
+use crate::base::contain::contain_panic;
 use crate::base::disk::Disk;
+use crate::base::disk_budget::Content;
+use crate::base::temp_file::TempFile;
 
 use super::features::{FeatureSet, LastUses};
 use super::temp_file::{DiskQueue, ReadBack};

@@ -6,10 +6,10 @@
 //! Unlike a replication offset, it means nothing to other servers.
 
 pub mod ack_link;
-pub(crate) mod compression;
+pub mod compression;
 pub mod early;
 pub mod failover;
-pub(crate) mod features;
+pub mod features;
 pub mod feed;
 pub mod incoming;
 pub mod incoming_file;
@@ -27,9 +27,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use russet_core::internal::DiskBudget;
-
 use crate::base::commit::{PropagationOffset, ReplOffset};
+use crate::base::disk_budget::DiskBudget;
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
 use crate::config::Config;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use russet_core::internal::{Content, TempFile};
-
 use crate::base::disk::{Disk, reason};
+use crate::base::disk_budget::Content;
 use crate::base::log;
+use crate::base::temp_file::TempFile;
 use crate::storage::Shared;
 use crate::storage::alloc::good_size;
 

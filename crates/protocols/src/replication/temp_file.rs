@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
-use russet_core::internal::{DiskBudget, SpillBudget, contain_panic};
-
+use crate::base::contain::contain_panic;
+use crate::base::disk_budget::{DiskBudget, SpillBudget};
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::storage::alloc;
 
@@ -144,7 +144,7 @@ impl ReadBack {
 
 #[cfg(test)]
 mod tests {
-    use russet_core::internal::TempFile;
+    use crate::base::temp_file::TempFile;
 
     use super::*;
     use crate::base::disk::MemoryDisk;

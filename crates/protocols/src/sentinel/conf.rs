@@ -1,8 +1,6 @@
 //! The `sentinel ...` lines of the configuration file, which hold both the operator's settings and the sentinel's
 //! persistent state.
 
-use russet_core::internal::SentinelSettings;
-
 use super::info::Role;
 use super::instance::Credentials;
 use super::master::Master;
@@ -10,6 +8,7 @@ use super::settings::parse_yes_or_no;
 use super::{Address, DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS, MonitorRefusal, Period, Sentinel, Settings};
 use crate::base::number::parse_leading_integer;
 use crate::base::time::{MonoTime, Now};
+use crate::config::rewrite_plan::SentinelSettings;
 use crate::config::words::quote_if_needed;
 
 const PARALLEL_SYNCS: usize = 1;
@@ -204,7 +203,7 @@ impl Sentinel {
 
     /// The value of each setting, even if it is the default. The key is the option, and the master's name if it has
     /// one.
-    pub(crate) fn setting_values(&self) -> SentinelSettings {
+    pub fn setting_values(&self) -> SentinelSettings {
         let mut values = SentinelSettings::new();
         for (option, value) in self.config_fields() {
             values.insert(vec![option.into()], value.into());

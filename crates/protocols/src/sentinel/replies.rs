@@ -1,11 +1,10 @@
 //! A sentinel's replies about itself and its monitored instances, as fields in the order that clients expect.
 
-use russet_core::internal::one_line;
-
 use super::failover::Reason;
 use super::info::Role;
 use super::instance::Instance;
 use super::{Address, Crash, Sentinel};
+use crate::base::one_line::one_line;
 use crate::base::time::{MonoTime, Now};
 
 /// The field names and values of a reply.

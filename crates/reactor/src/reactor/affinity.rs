@@ -2,8 +2,7 @@
 
 use std::sync::OnceLock;
 
-use russet_core::internal::parse_cpu_list;
-
+use crate::base::cpu_list::parse_cpu_list;
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use russet_server::internal::audit::{AuditLog, BATCH_BYTES_MAX, Record};
-
 use super::{logging, threads};
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 use crate::server::Server;
+use crate::server::audit::queue::{AuditLog, BATCH_BYTES_MAX};
+use crate::server::audit::record::Record;
 
 const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };
 const MODE: u32 = 0o600;

@@ -6,11 +6,10 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use russet_core::internal::{SourceLine, read_source_lines};
-use russet_server::internal::config_rewrite::ConfigSource;
-
 use super::start::RealFiles;
 use crate::config::file::{CommandLine, ConfigFiles, Sources};
+use crate::config::source_lines::{SourceLine, read_source_lines};
+use crate::server::config_rewrite::ConfigSource;
 
 /// How the process was started.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
-use russet_server::internal::disk_stall::STALL_US;
+use crate::service::disk_stall::STALL_US;
 
 /// A time that `now_us` never returns.
 const NEVER: u64 = 0;

@@ -2,8 +2,6 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::fs;
-use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
@@ -12,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
 use crate::base::disk::{Disk, reason};
 use crate::base::host::{Host, ProcessFacts, ProgramEnd, Readers, Slack};
@@ -325,7 +324,7 @@ impl Host for RealHost {
     }
 
     fn allocator_slack(&mut self) -> Slack {
-        russet_core::internal::allocator_slack()
+        crate::storage::alloc::slack()
     }
 
     fn socket_memory(&mut self, limit: usize) -> usize {

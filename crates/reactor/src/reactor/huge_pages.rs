@@ -2,11 +2,10 @@
 //! and since Russet does not fork, they are never copied on write. Disabling them does not split existing huge pages.
 //! See docs/internals/memory.md.
 
-use russet_core::internal::{Advice, advise_data_arena};
-
 use crate::config::Config;
 use crate::server::Server;
 use crate::storage::alloc;
+use crate::storage::arena::{Advice, advise_data_arena};
 
 use super::sys;
 
@@ -94,9 +93,9 @@ impl HugePages {
         let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
         let keeps_unused = self.is_allowed && self.unused.refresh(sample) <= unused_max;
         if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {
-            russet_core::internal::keep_unused_pages(keeps_unused);
+            crate::storage::arena::keep_unused_pages(keeps_unused);
         }
-        russet_core::internal::advance_decay();
+        crate::storage::arena::advance_decay();
     }
 
     fn decide(&mut self, now_us: u64, limit: usize, sample: Sample) -> bool {
@@ -117,7 +116,7 @@ impl UnusedPages {
     /// Returns the size of the unused pages. A quiet server reuses the last measurement.
     fn refresh(&mut self, sample: Sample) -> usize {
         let Sample { used, resident, .. } = sample;
-        let allocated_total = russet_core::internal::thread_allocated_bytes();
+        let allocated_total = crate::storage::alloc::thread_allocated_bytes();
         let allocated = (allocated_total - self.allocated_total) as usize;
         let change = allocated.max(used.abs_diff(self.used)).max(resident.abs_diff(self.resident));
         if change >= MEASURED_BYTES_MIN {

@@ -3,9 +3,8 @@
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use russet_core::internal::{LogLimiter, set_log_filter};
-
 use crate::base::log;
+use crate::base::log_limit::{LogLimiter, set_log_filter};
 use crate::base::time::MonoTime;
 
 /// Limits all later lines. The start-up warnings precede this, so that all of them are logged.

@@ -5,10 +5,10 @@
 mod affinity;
 mod audit_log;
 mod bus_auth;
-pub(crate) mod cgroup;
-pub(crate) mod config_sources;
+pub mod cgroup;
+pub mod config_sources;
 mod crash;
-pub(crate) mod crypto;
+pub mod crypto;
 mod descriptors;
 pub mod disk;
 mod file_calls;
@@ -27,7 +27,7 @@ mod supervisor;
 pub mod sys;
 mod threads;
 mod title;
-pub(crate) mod tls;
+pub mod tls;
 
 pub use tls::TlsSettings;
 pub use tls::stream::TlsStream;

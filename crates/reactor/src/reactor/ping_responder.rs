@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use russet_core::internal::contain_panic;
-
+use crate::base::contain::contain_panic;
 use crate::base::link::LinkId;
 use crate::base::log;
 

@@ -13,23 +13,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mio::net::UnixStream;
-use russet_server::internal::config_rewrite;
 
 use crate::base::disk::reason;
-use crate::base::log;
-use crate::base::sha;
+use crate::base::{log, sha};
 use crate::config::file::{self, ConfigFiles, LoadError, Role, Sources};
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
 use crate::server::apply::warn_of_shutdown_flags;
-use crate::server::{Identity, REDIS_VERSION};
+use crate::server::{Identity, REDIS_VERSION, config_rewrite};
 
 use super::config_sources::{ConfigSources, StartFiles};
 use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score};
 use super::jobs::Jobs;
-use super::net::listener;
 use super::net::listener::Kind;
-use super::net::{JOBS, MainLoop, http};
+use super::net::{JOBS, MainLoop, http, listener};
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::title::Title;
@@ -128,7 +125,7 @@ fn start(
     };
     let mut files = StartFiles { start_dir: &start_dir };
     let (loaded, overridden) =
-        russet_core::internal::load_with_overrides(sources, role, &mut files).map_err(|error| {
+        crate::config::file::load_with_overrides(sources, role, &mut files).map_err(|error| {
             let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
             format!("{}{usage}", error.report(PRODUCT))
         })?;
@@ -169,7 +166,7 @@ fn start(
     let pid = std::process::id();
     log::notice("oO0OoO0OoO0Oo Russet is starting oO0OoO0OoO0Oo");
     let version = env!("CARGO_PKG_VERSION");
-    let commit = russet_core::internal::build_commit();
+    let commit = crate::base::build_info::build_commit();
     log::notice(&format!("Russet version={version}, bits=64, commit={commit}, pid={pid}, just started"));
     match &config_file {
         Some(_) => log::notice("Configuration loaded"),
@@ -190,7 +187,7 @@ fn start(
     early_log.release();
     warn_of_unwritable_dir(&config);
     crate::storage::alloc::track_other_threads();
-    russet_core::internal::set_address_space_probe(sys::mappable_bytes);
+    crate::storage::address_space::set_address_space_probe(sys::mappable_bytes);
     adjust_open_files(&mut config);
     let huge_pages = super::huge_pages::HugePages::start(&config);
     if config.zero_copy_replies {

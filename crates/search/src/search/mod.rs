@@ -7,9 +7,9 @@
 pub mod aggregate;
 mod arguments;
 pub mod catalog;
-pub(crate) mod error;
-pub(crate) mod evaluation;
-pub(crate) mod explain;
+pub mod error;
+pub mod evaluation;
+pub mod explain;
 pub mod index;
 pub mod plan;
 pub mod query;
@@ -17,7 +17,7 @@ pub mod results;
 pub mod schema;
 pub mod text;
 pub mod vector;
-pub(crate) mod vocabulary;
+pub mod vocabulary;
 mod word_set;
 
 use crate::storage::EntryRef;

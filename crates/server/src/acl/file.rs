@@ -42,7 +42,7 @@ pub fn unreadable(name: &str, error: &std::io::Error) -> String {
 
 fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<(Roles, Vec<User>), String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
-    let content = russet_core::internal::with_line_feeds(content);
+    let content = crate::base::text::with_line_feeds(content);
     let hides_lines = |line: &[u8]| line.starts_with(b"#") && line.contains(&b'\r');
     if let Some(index) = content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).position(hides_lines) {
         return Err(format!("{name}:{}: the comment contains a CR. End all lines with LF or CRLF", index + 1));

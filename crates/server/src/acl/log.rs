@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use russet_core::internal::Table;
-
+use crate::base::table::Table;
 use crate::base::time::UnixMillis;
 use crate::storage::alloc::good_size;
 

@@ -9,7 +9,7 @@ pub mod catalog;
 pub mod check;
 pub mod file;
 pub mod log;
-pub(crate) mod roles;
+pub mod roles;
 pub mod rules;
 pub mod selector;
 pub mod user;

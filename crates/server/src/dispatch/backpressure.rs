@@ -2,10 +2,9 @@
 //! room, or while a backlog is at its budget. Deliberately absent: when writers wait (`service::memory`), and the search
 //! for a write among a paused client's requests (`node::lookahead`).
 
-use russet_core::internal::spill_excess;
-
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
+use crate::resp::output::spill::spill_excess;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{BACKLOGGED, Memory};
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
@@ -167,4 +166,14 @@ pub fn resume_writers(clients: &mut Clients, memory: &mut Memory, unblocked: &mu
             unblocked.push(id);
         }
     }
+}
+
+/// Whether a paused client's output must wait until the next turn has measured the kernel's socket buffers, which could
+/// otherwise exhaust the container's memory. `sent_before` is `total_net_output_bytes` before this turn's writes.
+#[inline]
+pub fn defers_send(server: &Server, index: ClientIndex, sent_before: u64) -> bool {
+    let sent = server.stats.total_net_output_bytes;
+    sent > server.memory.probe_above_sent
+        && sent - sent_before > crate::time_share::stretch(server) << 20
+        && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
 }

@@ -1,8 +1,6 @@
 //! The event loop's part of `value-compression`: time budgets, the memory available for decompressed values, and inline
 //! compression when the background job falls behind. The compression queues are in `keyspace::compression`.
 
-use russet_core::internal::Headroom;
-
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -11,6 +9,7 @@ use crate::keyspace::evict::EvictionPolicy;
 use crate::server::Server;
 use crate::server::memory::UNLIMITED;
 use crate::storage::alloc;
+use crate::storage::headroom::Headroom;
 use crate::time_share;
 
 const SLICE_US: u64 = 250;

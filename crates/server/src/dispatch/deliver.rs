@@ -1,12 +1,11 @@
 //! Delivering the effects of a command: propagation, keyspace notifications, watchers, waiting clients, messages to
 //! other clients.
 
-use russet_core::internal::UNLINK_MOVED;
-
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::pubsub::Kind;
+use crate::resp::spelling::UNLINK_MOVED;
 use crate::server::client::blocking::Blocking;
 pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};
 use crate::server::client::messages::{publish, quoted, send};

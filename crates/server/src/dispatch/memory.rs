@@ -13,6 +13,7 @@
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
+use crate::keyspace::cache_stats::Limit;
 use crate::keyspace::evict::EvictionPolicy;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::memory::Memory;
@@ -564,5 +565,14 @@ pub fn forget_memory(clients: &mut Clients, client_memory: &mut usize, id: Clien
     if let Some(client) = clients.get_mut(id) {
         *client_memory -= client.counted_memory;
         client.counted_memory = 0;
+    }
+}
+
+/// The limit that the estimates of CACHE.STATS refer to.
+pub fn cache_limit(server: &Server) -> Limit {
+    Limit {
+        eviction: if is_spared(server) { None } else { eviction_policy(server) },
+        limit_bytes: server.config.maxmemory as usize,
+        fixed_bytes: server.startup_memory,
     }
 }

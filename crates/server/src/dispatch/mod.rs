@@ -13,7 +13,7 @@ pub mod gates;
 mod growth;
 pub mod memory;
 mod migration_gates;
-pub(crate) mod oversized;
+pub mod oversized;
 mod proxy;
 mod proxy_link;
 pub mod redirect;
@@ -26,19 +26,19 @@ pub mod transaction;
 pub mod unblock;
 pub(crate) mod unsynced;
 
-use russet_core::internal::KEY_BYTES_MAX;
-
 use crate::base::log;
 use crate::base::shown::shown;
 use crate::resp::{CommandError, Reply};
 use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
-use crate::server::secrets;
 use crate::server::table::CommandEntry;
-use crate::server::{Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest};
+use crate::server::{
+    Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest, secrets,
+};
 use crate::spec::{CommandInfo, Flags};
 use crate::storage::alloc::good_size;
+use crate::storage::entry::KEY_BYTES_MAX;
 use gates::Verdict;
 
 /// How the processing of a connection continues after a request.

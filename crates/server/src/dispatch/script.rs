@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use russet_lua::internal::take_reply_part;
 use smallvec::SmallVec;
 
 use crate::acl::Context;
@@ -183,7 +182,7 @@ fn drive(
             }
             Step::MayCall(call) => running.engine.permit(may_call(server, index, &call)),
             Step::Tick => {
-                if let Some(part) = take_reply_part(&mut running.engine) {
+                if let Some(part) = running.engine.take_reply_part() {
                     append_reply_part(server, &mut running.before, part);
                 }
                 if let Some(why) = running.killed

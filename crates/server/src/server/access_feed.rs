@@ -1,9 +1,8 @@
 //! The state of the access hints for one replica (`service::replication::access_hints`).
 
-use russet_data::internal::AccessScan;
-
 use crate::base::account::Charge;
 use crate::base::time::MonoTime;
+use crate::keyspace::access_hints::AccessScan;
 
 #[derive(Debug, Default)]
 pub(crate) struct AccessFeed {

@@ -1,9 +1,8 @@
 //! The replicas that the cluster could elect in place of this master.
 
-use russet_protocols::internal::ReplicaIdentity;
-
 use super::{ClientId, Server};
 use crate::cluster::node::NodeId;
+use crate::cluster::replica_identity::ReplicaIdentity;
 use crate::replication::replicas::Replica;
 
 impl Server {

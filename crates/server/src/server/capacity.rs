@@ -1,6 +1,6 @@
 //! Shrinks the server's tables and queues after a burst of clients. Called by `node`'s cron.
 
-use russet_core::internal::Table;
+use crate::base::table::Table;
 
 use super::Server;
 

@@ -7,14 +7,11 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use russet_core::internal::{
-    ConfigChanges, LineSource, RewritePlan, SentinelSettings, SourceLine, config_of, rewrite_file_from,
-};
-use russet_protocols::internal::sentinel_settings;
-
 use super::{Server, exposure, external_users, next_start};
 use crate::config::file::is_toml;
-use crate::config::rewrite::{Extent, Owned};
+use crate::config::rewrite::{Extent, Owned, rewrite_file_from};
+use crate::config::rewrite_plan::{Changes as ConfigChanges, RewritePlan, SentinelSettings};
+use crate::config::source_lines::{LineSource, SourceLine, config_of};
 use crate::config::{Config, Text};
 
 /// Reads the configuration's files again. An operator may edit them while the server runs.
@@ -50,7 +47,7 @@ impl Snapshot {
         let Some(sentinel) = &server.sentinel else { return Snapshot { config, sentinel: SentinelSettings::new() } };
         // A sentinel's empty `save` setting is not the operator's choice, so it is not written.
         config.save = Config::default().save;
-        Snapshot { config, sentinel: sentinel_settings(sentinel) }
+        Snapshot { config, sentinel: sentinel.setting_values() }
     }
 }
 

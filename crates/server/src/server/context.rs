@@ -1,12 +1,11 @@
 //! The contexts that are passed to command handlers. Data commands can access only keys; server-side commands can
 //! access the whole server.
 
-use russet_protocols::internal::Feature;
-
 use crate::acl::User;
 use crate::base::time::{Now, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, KeyFilter, OnDue};
+use crate::replication::features::Feature;
 use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use russet_data::internal::{Reserves, SizeHistograms};
-
 use super::Server;
 use super::access_feed::AccessFeed;
 use super::disk_stall::DiskStall;
@@ -14,6 +12,8 @@ use crate::base::account::Charge;
 use crate::base::time::{MonoTime, UnixMillis};
 use crate::cluster::node::{NodeFlags, NodeId};
 use crate::keyspace::Keyspace;
+use crate::keyspace::size_histograms::SizeHistograms;
+use crate::persistence::reserve::Reserves;
 use crate::replication::replicas::Replica;
 use crate::resp::output::Mark;
 use crate::storage::Shared;
@@ -125,7 +125,7 @@ impl Server {
     }
 
     /// Runs a step of `INFO keysizes`.
-    pub(crate) fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
+    pub fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
         let (flushes, known) = std::mem::take(&mut self.ext_mut().size_histograms);
         let mut histograms = if flushes == self.keyspace.flushes() { known } else { SizeHistograms::default() };
         step(&mut histograms, &self.keyspace);

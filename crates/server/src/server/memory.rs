@@ -10,13 +10,13 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use russet_core::internal::{Spill, thread_allocated_bytes};
-
 use crate::base::account::Account;
 use crate::base::time::MonoTime;
 use crate::replication::log;
 use crate::resp::Output;
+use crate::resp::output::spill::Spill;
 use crate::storage::alloc;
+use crate::storage::alloc::thread_allocated_bytes;
 
 use super::paid_defrag::PaidDefrag;
 use super::pressure::Pressure;

@@ -8,7 +8,7 @@
 //! Deliberately absent: measuring (`service::memory`), moving (`dispatch::defrag`), and waiting
 //! (`dispatch::backpressure`, `service::load`, and `service::replication::replica` for the master's stream).
 
-use russet_core::internal::{PassDepth, PassGain};
+use crate::storage::pass::{PassDepth, PassGain};
 
 use super::Server;
 

@@ -1,6 +1,7 @@
 //! ACL rules applied to clients and their requests, and what happens to clients when users change.
 
-use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason, Request, User, log::Refusal};
+use crate::acl::log::Refusal;
+use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason, Request, User};
 use crate::base::shown::shown;
 use crate::config::{AclPubsubDefault, Config};
 use crate::keyspace::DbIndex;
@@ -103,7 +104,7 @@ pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
 }
 
 /// May this user run this command while database `db` is selected?
-pub(crate) fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], db: i64) -> Result<(), Denied> {
+pub fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], db: i64) -> Result<(), Denied> {
     let request = request_of(&server.commands, id, argv, db, server.config.databases);
     user.check(&request)?;
     // An empty listing would look like an empty database.

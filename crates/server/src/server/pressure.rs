@@ -1,10 +1,9 @@
 //! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
 //! `service::memory` computes it.
 
-use russet_core::internal::Headroom;
-
 use super::memory::UNLIMITED;
 use crate::base::host::Host;
+use crate::storage::headroom::Headroom;
 
 /// The process is about to be killed once less than `1 / FATAL_RESERVE_DIVISOR` of its limit is left.
 const FATAL_RESERVE_DIVISOR: usize = 128;

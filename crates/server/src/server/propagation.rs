@@ -7,12 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::internal::Table;
-use russet_protocols::internal::{Feature, FeatureSet};
-
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
+use crate::base::table::Table;
 use crate::keyspace::DbIndex;
+use crate::replication::features::{Feature, FeatureSet};
 use crate::resp::reply::write_command;
 use crate::storage::alloc;
 

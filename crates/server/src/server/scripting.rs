@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use russet_lua::internal::{ScriptUser, switch_user};
-
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
@@ -12,6 +10,7 @@ use crate::base::time::Now;
 use crate::keyspace::DbIndex;
 use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MIN;
 use crate::resp::{Output, Proto};
+use crate::scripting::user::ScriptUser;
 use crate::scripting::{Engine, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, Sha, Step, Versions, Words};
 
 use super::client::{ClientFlags, ClientId, QueuedCommand};
@@ -146,12 +145,12 @@ impl ScriptUsers {
     /// Makes `engine` run its next script as the named user. `default_random` is the default user's generator.
     pub(crate) fn select(&mut self, engine: &mut Engine, name: &[u8], default_random: &Random) {
         if let Some(user) = self.0.get(name) {
-            switch_user(engine, user);
+            engine.switch_user(user);
             return;
         }
         let random = if name == DEFAULT_USER { default_random.clone() } else { Random::default() };
         let user = Arc::new(ScriptUser::new(random));
-        switch_user(engine, &user);
+        engine.switch_user(&user);
         self.0.insert(name.to_vec(), user);
     }
 

@@ -5,9 +5,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
-use russet_core::internal::Table;
-
 use crate::base::account::Charge;
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::keyspace::indexes::Indexes;

@@ -9,9 +9,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use russet_core::internal::Table;
-
 use crate::base::account::Account;
+use crate::base::table::Table;
 use crate::base::texts::Texts;
 use crate::keyspace::retention::Hold;
 use crate::keyspace::{Db, DbIndex, Keyspace};

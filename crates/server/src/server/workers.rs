@@ -1,13 +1,11 @@
 //! Slow read-only work on worker threads, while the client is blocked. It runs on copies that share their nodes with
 //! the keyspace. Deliberately absent: the queries themselves (`commands`).
 
-use std::fmt;
-use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
 
-use russet_core::internal::contain_panic;
-
+use crate::base::contain::contain_panic;
 use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::resp::{Output, Proto, Reply};

@@ -5,14 +5,13 @@
 
 use std::path::Path;
 
-use russet_data::internal::StateKind;
-
 use crate::base::log;
 use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
 use crate::config::Config;
 use crate::persistence::Persistence;
 use crate::persistence::last_run::{GroupFacts, LastRun, Record, Run, RunFiles, RunState};
+use crate::persistence::reserve::StateKind;
 use crate::persistence::state::{Purpose, RecordedRun};
 use crate::server::Server;
 
@@ -48,7 +47,7 @@ fn previous_record(server: &mut Server) -> Option<Record> {
 
 /// Repeats a failed write of the record, and rewrites it after a save, a rewrite, a sync, or a change of the replication
 /// history or of the replicas.
-pub(crate) fn update(server: &mut Server) {
+pub fn update(server: &mut Server) {
     retry_failed_write(server);
     if server.persistence.loading.is_some() {
         return;

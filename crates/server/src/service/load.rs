@@ -30,12 +30,11 @@ use crate::service::slot_migration::MigrationContext;
 use crate::storage::alloc;
 use crate::time_share;
 
-use super::aof;
 use super::aof::{backup, rewrite};
-use super::lineage;
 use super::propagation_error::{self, Origin};
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
+use super::{aof, lineage};
 use crate::dispatch::{deliver, script_libraries};
 
 pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
@@ -306,7 +305,7 @@ fn repeat(
     let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| replay(server, index, id, argv, bigs));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
-        if file == russet_data::internal::COMMANDS_IN_RDB {
+        if file == crate::persistence::rdb::redis_8_12::COMMANDS_IN_RDB {
             return Err(LoadError::Aof(format!(
                 "The command '{name}' between the keys of the RDB file failed: {}",
                 log::user_data(&error.to_string())

@@ -1,9 +1,8 @@
 //! Executes one write of a replication stream or an AOF. Called by `replication` and `load`.
 
-use russet_core::internal::UNLINK_MOVED;
-
 use crate::dispatch::{call, compression};
 use crate::resp::CommandError;
+use crate::resp::spelling::UNLINK_MOVED;
 use crate::server::context::BigArg;
 use crate::server::{ClientIndex, CommandId, Server};
 use crate::service::slot_migration::{export, import};

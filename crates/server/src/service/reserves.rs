@@ -4,8 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use russet_core::internal::readers_of_config;
-
+use crate::config::source_lines::readers_of_config;
 use crate::server::Server;
 
 use super::replication::master;

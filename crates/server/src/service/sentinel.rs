@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use russet_core::internal::readers_of_config;
-use russet_data::internal::StateKind;
-
 use crate::base::commit::CommitEpoch;
 use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log::{self, Level};
 use crate::config::rewrite::{Extent, Owned};
+use crate::config::source_lines::readers_of_config;
+use crate::persistence::reserve::StateKind;
 use crate::pubsub::Kind;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
 use crate::server::client::messages;

@@ -17,8 +17,6 @@
 
 use std::path::{Path, PathBuf};
 
-use russet_data::internal::DeferredClaim;
-
 use crate::base::account::Account;
 use crate::base::disk::reason;
 use crate::base::host::Host;
@@ -31,6 +29,7 @@ use crate::keyspace::evict::VictimOrder;
 use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
 use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
+use crate::persistence::claims::lock_file::DeferredClaim;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::last_run::{SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::pace::Pace;
@@ -355,7 +354,7 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
         aux.push((REDIS_8_STREAM, number(1)));
     }
     // This field is present only if the dataset uses features of Redis 8.12.
-    aux.extend(russet_data::internal::features_field(&server.keyspace));
+    aux.extend(crate::persistence::rdb::redis_8_12::features_field(&server.keyspace));
     aux.push(("aof-base", number(usize::from(is_aof_base))));
     aux
 }

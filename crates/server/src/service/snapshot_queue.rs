@@ -77,7 +77,7 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
 /// Aborts a full sync or an AOF rewrite of data that were flushed, so that `save_now` need not wait for it. The rewrite
 /// is scheduled again. The caller must route the returned event, which reports the failed full sync.
 #[must_use]
-pub(crate) fn abort_obsolete(cx: &mut PersistenceContext<'_>) -> Option<super::event::Event> {
+pub fn abort_obsolete(cx: &mut PersistenceContext<'_>) -> Option<super::event::Event> {
     // A rewrite with a temporary incremental file is not aborted, because the AOF or a backup depends on it.
     let is_optional = cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| !rewrite.incremental_is_temp);
     if is_optional && !cx.persistence.backup.state.needs_files() {

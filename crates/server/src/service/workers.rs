@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use russet_core::internal::parse_cpu_list;
-use russet_data::internal::Workers;
-
+use crate::base::cpu_list::parse_cpu_list;
 use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::config::Config;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::state::Purpose;
+use crate::persistence::workers::Workers;
 use crate::storage::alloc;
 
 use super::PersistenceContext;

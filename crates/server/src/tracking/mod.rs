@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use russet_core::internal::Table;
 use smallvec::SmallVec;
 
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
+use crate::base::table::Table;
 use crate::keyspace::DbIndex;
 use crate::storage::alloc::good_size;
 

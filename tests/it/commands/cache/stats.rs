@@ -5,8 +5,8 @@ use std::ops::Range;
 use russet_core::base::account::Account;
 use russet_core::base::rng::Rng;
 use russet_core::storage::alloc;
-use russet_data::internal::cache_stats::{Figure, Figures, Report};
-use russet_server::internal::cache_stats::parse;
+use russet_data::keyspace::cache_stats::{Figure, Figures, Report};
+use russet_server::server::metrics::cache_stats::parse;
 
 use super::{expect, info};
 use crate::runner::{TestNode, check, check3};
@@ -335,7 +335,7 @@ fn the_statistics_do_not_change_which_keys_are_kept() {
             run(node, "CONFIG SET maxmemory 1gb");
             limit_to_current_data(node);
             // The reply to the command would stay in this thread's memory, which counts as the node's data.
-            russet_data::internal::cache_stats::report(&mut node.node.server.keyspace);
+            russet_data::keyspace::cache_stats::report(&mut node.node.server.keyspace);
             repeat(node, 0..2000, |n| match n % 700 {
                 600 => "SELECT 1\r\nSET k v\r\nFLUSHDB\r\nSELECT 0".into(),
                 _ => format!("SET p{n}:k {n:0100}\r\nGET k:{}", n % 300),

@@ -8,7 +8,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use russet_data::internal::cache_stats::{Figures, Report, metrics};
+use russet_data::keyspace::cache_stats::{Figures, Report, metrics};
 
 use super::state::State;
 use crate::base::time::MonoTime;

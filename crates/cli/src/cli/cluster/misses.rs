@@ -2,8 +2,6 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use russet_data::internal::cache_stats::{Curve, FACTORS, Figure, Figures, Report};
-use russet_server::internal::cache_stats::{self, ReplyPart};
 use serde_json::{Value, json};
 
 use super::Seed;
@@ -12,6 +10,10 @@ use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::{Result, bail};
 use crate::cli::output::{Outcome, counted, escape, folded_table, table, wrap};
 use crate::cli::session::Session;
+use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
+use crate::keyspace::sizing::FACTORS;
+use crate::server::metrics::cache_stats;
+use crate::server::metrics::cache_stats::ReplyPart;
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use russet_protocols::internal::rdb_version_to_assume;
+use russet_protocols::replication::features::rdb_version_to_assume;
 
 use super::layout::{Shard, is_master, version};
 use super::{Findings, Migration, capacity, list, login};

@@ -4,9 +4,8 @@ use std::panic::Location;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
-use russet_core::internal::LogLimiter;
-
 use crate::base::log::Level;
+use crate::base::log_limit::LogLimiter;
 use crate::base::time::MonoTime;
 use crate::cli::output::note;
 

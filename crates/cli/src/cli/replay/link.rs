@@ -6,12 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use russet_server::internal::frame::Scanner;
-
 use super::reply::Reply;
 use crate::admin::{Error, Result, bail};
 use crate::base::disk::reason;
 use crate::resp::client::write_request;
+use crate::server::peer::frame::Scanner;
 
 /// The user of the tool's own requests. The recorded commands run as `default`.
 pub(super) const TOOL_USER: &str = "replay";

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
-use russet_reactor::internal::{free_memory_bytes, is_memory_backed};
 
 use crate::admin::{Result, bail};
 use crate::cli::output::PathContext;
+use crate::reactor::cgroup::{free_memory_bytes, is_memory_backed};
 
 /// The memory that must stay free.
 const RESERVE_BYTES: u64 = 128 << 20;

@@ -1,13 +1,12 @@
 //! The proxy port's verdict on what the replay does not send to it: skipped requests, the transactions that contain
 //! them, and the calls that a script made on the recorded server. Everything here is pure.
 
-use russet_server::internal::proxy::classify;
-
 use super::reply::Reply;
 use super::request::{Key, Request};
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
 use crate::server::proxy::Route;
+use crate::server::proxy::route::classify;
 use crate::spec::Flags;
 
 /// The commands that any master can execute without another shard. A script cannot wait for another shard.

@@ -1,9 +1,8 @@
 //! An encoded reply in RESP2 or RESP3.
 
-use russet_server::internal::frame::{elements, text};
-
 use crate::base::number::parse_i64;
 use crate::cli::output::counted;
+use crate::server::peer::frame::{elements, text};
 
 /// The longest first word of an error that counts as a code. Any other text may be the user's.
 const CODE_BYTES_MAX: usize = 24;

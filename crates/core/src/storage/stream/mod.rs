@@ -9,9 +9,9 @@
 mod additions;
 mod group;
 mod id;
-pub(crate) mod lookup;
+pub mod lookup;
 mod node;
-pub(crate) mod trimmed;
+pub mod trimmed;
 
 use std::ops::Bound;
 

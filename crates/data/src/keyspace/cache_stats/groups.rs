@@ -1,6 +1,6 @@
 //! Learns which beginnings many key names share, whatever their separators and wherever their IDs stand.
 
-use russet_core::internal::PREFIX_BYTES_MAX;
+use crate::config::prefixes::PREFIX_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Stands for an ID in a shape.

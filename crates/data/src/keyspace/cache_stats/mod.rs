@@ -9,7 +9,7 @@ mod countdown;
 mod groups;
 mod prefixes;
 mod removals;
-mod report;
+pub mod report;
 mod uses;
 
 use super::db::is_due;

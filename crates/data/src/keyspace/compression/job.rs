@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use russet_core::internal::{contain_panic, use_data_arena};
-
 use crate::base::account::Charge;
+use crate::base::contain::contain_panic;
 use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
+use crate::storage::arena::use_data_arena;
 use crate::storage::compressed::{Compressed, Predecessor};
 use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
 use crate::types::compression::{Codec, prefix_hash};

@@ -14,9 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use russet_core::internal::contain_panic;
-
 use crate::base::commit::{CommitEpoch, PropagationOffset};
+use crate::base::contain::contain_panic;
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
 use crate::persistence::call_count::CallCount;

@@ -15,7 +15,7 @@ pub mod manifest;
 pub mod position;
 pub mod reader;
 pub mod rewrite;
-pub(crate) mod successor;
+pub mod successor;
 pub mod writer;
 
 use crate::base::commit::{CommitEpoch, PropagationOffset};

@@ -5,28 +5,32 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::reader::ARGUMENT_MAX;
-use russet_core::internal::{LentString, TEMPLATE_HMSET, has_sorted_template, subkey};
 
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
+use crate::resp::spelling::TEMPLATE_HMSET;
 use crate::search::catalog::{Catalog, Words};
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
+use crate::storage::loan::LentString;
 use crate::storage::paged::is_zero;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{EntryRef, Object, Type, Value};
 use crate::types::hash::{HashRef, next_field_expiry};
+use crate::types::hash_template::has_sorted_template;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
-use crate::types::sketch::{self, Layered, Sketch, bloom::Bloom, cuckoo::Cuckoo};
-use crate::types::stream;
+use crate::types::sketch::bloom::Bloom;
+use crate::types::sketch::cuckoo::Cuckoo;
+use crate::types::sketch::{self, Layered, Sketch};
 use crate::types::zset::ZsetRef;
-use crate::types::{array, module};
+use crate::types::{array, module, stream, subkey};
 
 /// The maximum number of elements per command.
 const ITEMS_MAX: usize = 64;

@@ -1,12 +1,9 @@
 //! Builds entries from decoded elements, on any thread, for RESTORE and loading. A small collection is built at once,
 //! and a large one element by element.
 
-use russet_core::internal::{TemplateRange, compress_list, entry_with_template, subkey};
-
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
 use crate::config::Config;
-use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, SliceLimits};
 use crate::storage::dict::Dict;
 use crate::storage::module::ModuleValue;
@@ -15,12 +12,13 @@ use crate::storage::quicklist::{NodeLimits, Quicklist};
 use crate::storage::stream::Stream;
 use crate::storage::zset::Change;
 use crate::storage::zset::builder::ZsetBuilder;
-use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value, listpack};
-use crate::types::array;
+use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Shared, Type, Value, listpack};
 use crate::types::hash::{self, FieldTtl};
+use crate::types::hash_template::{TemplateRange, entry_with_template};
 use crate::types::list::{self, End};
+use crate::types::list_compression::compress_list;
 use crate::types::set::{self, SetLimits};
-use crate::types::{Limits, string, zset};
+use crate::types::{Limits, array, string, subkey, zset};
 
 use super::reader::LONG_BYTES;
 

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use russet_core::internal::{Headroom, with_large_entry};
-
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::base::texts::Texts;
-use crate::storage::OwnedEntry;
+use crate::storage::adoption::with_large_entry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
+use crate::storage::headroom::Headroom;
 use crate::storage::listpack::{self, Element};
 use crate::storage::module::TOO_LARGE;
-use crate::storage::{Type, intset};
+use crate::storage::{OwnedEntry, Type, intset};
 use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
@@ -312,7 +311,7 @@ impl Decoder {
     fn hash_with_template(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let mut entry = self.hash_of_pairs(reader, head)?;
         if let Some(entry) = &mut entry {
-            russet_core::internal::restore_template(&mut entry.edit());
+            crate::types::hash_template::restore_template(&mut entry.edit());
         }
         Ok(entry)
     }
@@ -650,7 +649,7 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
 }
 
 fn check_listpack(reader: &Reader<'_>, blob: &mut Vec<u8>) -> Result<(), BadFormat> {
-    if let Some(wide) = russet_core::internal::widened(blob) {
+    if let Some(wide) = crate::storage::listpack::backlen::widened(blob) {
         *blob = wide;
     }
     listpack::validate(blob).map(drop).map_err(|bad| reader.bad(bad.what))

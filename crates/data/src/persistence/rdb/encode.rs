@@ -2,23 +2,21 @@
 
 use std::cell::RefCell;
 
-use russet_core::internal::subkey::{self, Member};
-use russet_core::internal::{
-    DISPUTED_BYTES_MIN, LentString, is_disputed, is_table_template, listpack_of, listpack_of_packed,
-};
-
 use crate::base::{crc, lzf};
 use crate::storage::array::Item;
+use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed};
 use crate::storage::listpack::{self, Element};
+use crate::storage::loan::LentString;
 use crate::storage::module::{Chunks, Fidelity, ModuleValue};
 use crate::storage::quicklist::NodeRef;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{Encoding, EntryCopy, EntryRef, Object, Type, Value};
-use crate::types::array;
 use crate::types::hash::{Field, HashRef, next_field_expiry};
+use crate::types::hash_template::is_table_template;
 use crate::types::set::SetRef;
-use crate::types::stream;
+use crate::types::set_expiry::Member;
 use crate::types::zset::{Direction, ZsetRef};
+use crate::types::{array, stream, subkey};
 
 use super::{code, element, module, version_of};
 
@@ -146,6 +144,11 @@ pub(crate) fn dump_snapshot(type_: Type, value: &dyn ModuleValue) -> Vec<u8> {
     let mut out = vec![code::MODULE_2];
     module::write_snapshot(&mut out, type_, value.clone_shared(), Compression::Lzf, Fidelity::Exact);
     with_footer(out, version_of(code::MODULE_2))
+}
+
+/// The payload of DUMP in the types of Redis 7.0, which omit the expiry of fields.
+pub fn dump_for_redis_7_0(entry: EntryRef<'_>) -> Vec<u8> {
+    dump_as(entry, Form::Redis70)
 }
 
 pub(crate) fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
@@ -412,7 +415,7 @@ impl<O: Out> Writer<'_, O> {
                         self.len(PLAIN);
                         self.element(element);
                     } else {
-                        self.list_node(NodeRef::Listpack(&listpack_of([element].into_iter())));
+                        self.list_node(NodeRef::Listpack(&listpack::from_elements([element].into_iter())));
                     }
                 }
             }
@@ -427,7 +430,7 @@ impl<O: Out> Writer<'_, O> {
     fn set(&mut self, entry: EntryRef<'_>, kind: u8) {
         match SetRef::of(entry) {
             Some(SetRef::Intset(bytes)) => self.blob(bytes),
-            Some(SetRef::Packed(bytes)) if kind == code::SET_LISTPACK => self.blob(&listpack_of_packed(bytes)),
+            Some(SetRef::Packed(bytes)) if kind == code::SET_LISTPACK => self.blob(&listpack::from_packed(bytes)),
             Some(set) => {
                 let soonest = next_field_expiry(entry).unwrap_or(0);
                 self.elements_head(kind, soonest, set.len());
@@ -451,7 +454,7 @@ impl<O: Out> Writer<'_, O> {
         }
         let pairs: Vec<_> =
             zset.iter().map(|(member, score)| (member, crate::base::number::format_f64(score))).collect();
-        self.blob(&listpack_of(
+        self.blob(&listpack::from_elements(
             pairs.iter().flat_map(|(member, score)| [*member, Element::from_text(score.as_bytes())]),
         ));
     }
@@ -461,8 +464,8 @@ impl<O: Out> Writer<'_, O> {
         let soonest = next_field_expiry(entry).unwrap_or(0);
         match kind {
             code::HASH_LISTPACK => match (entry.encoding(), entry.value()) {
-                (Encoding::Packed, Value::Bytes(bytes)) => self.blob(&listpack_of_packed(bytes)),
-                _ => self.blob(&listpack_of(hash.iter().flat_map(|field| [field.name, field.value]))),
+                (Encoding::Packed, Value::Bytes(bytes)) => self.blob(&listpack::from_packed(bytes)),
+                _ => self.blob(&listpack::from_elements(hash.iter().flat_map(|field| [field.name, field.value]))),
             },
             code::HASH_LISTPACK_EX => {
                 self.out.buffer().extend_from_slice(&soonest.to_le_bytes());
@@ -471,7 +474,7 @@ impl<O: Out> Writer<'_, O> {
                 fields.sort_by_key(|field| field.expire_at.unwrap_or(i64::MAX));
                 let triples =
                     fields.iter().map(|field| [field.name, field.value, Element::Int(field.expire_at.unwrap_or(0))]);
-                self.blob(&listpack_of(triples.flatten()));
+                self.blob(&listpack::from_elements(triples.flatten()));
             }
             _ => {
                 self.elements_head(kind, soonest, hash.len());

@@ -1,10 +1,9 @@
 //! Index definitions in an RDB file: RediSearch's module AUX records, and AUX fields for what those cannot hold.
 
-use russet_search::internal::{load_dictionaries, load_indexes, save_dictionaries, save_indexes};
-
 use crate::base::log;
 use crate::search::catalog::Catalog;
 use crate::search::schema::{Definition, rdb};
+use crate::search::vocabulary::{load_dictionaries, save_dictionaries};
 use crate::storage::module::FieldReader;
 use crate::types::module::{name_of, rdb_id, version_of};
 
@@ -41,7 +40,7 @@ pub(super) fn write(out: &mut impl Out, catalog: &Catalog) {
         out.buffer().push(opcode::MODULE_AUX);
         module::write_aux(out, rdb_id(MODULE_TYPE, rdb::VERSION_WRITTEN), |fields| {
             fields.number(BEFORE_KEYS);
-            save_indexes(catalog, fields);
+            rdb::save(catalog, fields);
         });
     }
 }
@@ -101,7 +100,7 @@ pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     read_payload(payload, version).definitions().first().cloned()
 }
 
-pub(crate) fn read_payload(payload: &[u8], version: u64) -> Catalog {
+pub fn read_payload(payload: &[u8], version: u64) -> Catalog {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return or_warn(Err("a definition is too large"), "a slot migration");
     }
@@ -116,7 +115,7 @@ pub(crate) fn read_payload(payload: &[u8], version: u64) -> Catalog {
 
 fn load(fields: &mut AuxFields, version: u64) -> Result<Catalog, &'static str> {
     let mut warnings = Vec::new();
-    let definitions = load_indexes(fields, version, &mut warnings);
+    let definitions = rdb::load(fields, version, &mut warnings);
     for warning in &warnings {
         log::unlimited_warning(warning);
     }

@@ -2,8 +2,6 @@
 
 use std::io;
 
-use russet_core::internal::{TEMPLATE_HINT_FIELD, expect_templates};
-
 use crate::base::disk::reason;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
@@ -16,14 +14,14 @@ use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::pinned;
 use crate::search::catalog::Catalog;
 use crate::storage::module::TOO_LARGE;
+use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, expect_templates};
 use crate::types::module;
 
 use super::build::{BuildLimits, Head};
 use super::check::kind_name;
 use super::decode::Decoder;
-use super::indexes;
 use super::reader::Reader;
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, opcode};
+use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, indexes, opcode};
 
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
@@ -623,7 +621,7 @@ impl<'a> RdbLoader<'a> {
         self.kind = Some(kind);
         self.key.clear();
         self.reader.string_to(&mut self.key)?;
-        if self.key.len() > russet_core::internal::KEY_BYTES_MAX {
+        if self.key.len() > crate::storage::entry::KEY_BYTES_MAX {
             return Err(self.reader.bad("a key of 4 GiB or more").into());
         }
         self.doing = Doing::ReadValue;

@@ -14,7 +14,7 @@ pub mod legacy;
 pub mod load;
 pub mod module;
 pub mod reader;
-pub(crate) mod redis_8_12;
+pub mod redis_8_12;
 mod roaring;
 pub mod save;
 mod skip;

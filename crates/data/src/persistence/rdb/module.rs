@@ -45,7 +45,9 @@ pub(super) fn write_snapshot(
 /// The ID of the type, with the oldest encoding version that can hold the value.
 fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
     ModuleType::of(type_).expect("a module type").rdb_id
-        + u64::from(russet_core::internal::has_sized_cells(value) || russet_core::internal::is_newer_series(value))
+        + u64::from(
+            crate::types::sketch::count_min::has_sized_cells(value) || crate::types::timeseries::is_newer_series(value),
+        )
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.

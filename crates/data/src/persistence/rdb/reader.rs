@@ -4,8 +4,7 @@
 use std::borrow::Cow;
 use std::io::Read;
 
-use russet_core::internal::LzfStream;
-
+use crate::base::lzf_stream::LzfStream;
 use crate::base::{crc, lzf};
 use crate::storage::module::TOO_LARGE;
 use crate::storage::paged::PagedBytes;

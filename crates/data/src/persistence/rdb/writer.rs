@@ -15,9 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-use russet_core::internal::{TEMPLATE_HINT_FIELD, TemplateHints};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::time::UnixMillis;
@@ -28,6 +27,7 @@ use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::persistence::workers::{Pending, Workers};
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
+use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, TemplateHints};
 use crate::storage::{Encoding, EntryCopy, Type};
 
 use super::encode::{self, Compression, Form, Out};

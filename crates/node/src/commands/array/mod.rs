@@ -3,10 +3,9 @@
 mod grep;
 mod read;
 
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::keyspace::{Db, Notify};
+use crate::replication::features::Feature;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

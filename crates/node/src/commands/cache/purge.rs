@@ -1,12 +1,11 @@
 //! CACHE.PURGE. It names no key, so any master of a cluster accepts it. `service::cache_purge` runs it.
 
-use russet_server::internal::task::access::Caller;
-
 use crate::acl::{Context, Denied};
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
 use crate::service::cache_purge;
 use crate::service::search::protocol::Prefix;
+use crate::service::task::access::Caller;
 use crate::spec::*;
 
 /// The maximum length of the prefix. It is limited because the prefix is copied for every shard.

@@ -1,8 +1,7 @@
 //! CACHE.STATS. It reports on one node; the proxy port merges the replies of all masters.
 
-use russet_data::internal::cache_stats;
-
 use crate::acl::Access;
+use crate::keyspace::cache_stats;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
@@ -42,6 +41,6 @@ fn stats(cx: &mut ServerContext<'_>) -> CommandResult {
                 && selector.allows_prefix(prefix, READ)
         })
     });
-    russet_server::internal::cache_stats::emit(&mut cx.reply, &report);
+    crate::server::metrics::cache_stats::emit(&mut cx.reply, &report);
     Ok(Outcome::Done)
 }

@@ -2,16 +2,14 @@
 
 use std::net::IpAddr;
 
-use russet_server::internal::proxy;
-
 use super::{check_count, cluster_of, done};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
 use crate::commands::replication::log_role_request;
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::proxy::handlers;
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::replication::replica;
 use crate::service::search::SearchContext;
 use crate::service::{search, sync_replication};
@@ -231,7 +229,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let was_replica = cluster.nodes().myself().is_replica();
     cluster.reset(now, is_hard, has_keys)?;
     log_role_request(cx, if is_hard { "CLUSTER RESET HARD accepted" } else { "CLUSTER RESET SOFT accepted" });
-    for client in proxy::handle_reset(&mut cx.server.proxy) {
+    for client in handlers::handle_reset(&mut cx.server.proxy) {
         cx.server.close_client(client, true);
     }
     if was_replica {

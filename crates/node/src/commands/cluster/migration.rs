@@ -1,8 +1,6 @@
 //! The CLUSTER subcommands that migrate whole slots between masters: Valkey's, which are sent to the source, and
 //! Redis's, which is sent to the target.
 
-use russet_server::internal::is_trimming;
-
 use super::slots::accept_loss_of_last_slot;
 use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
@@ -12,6 +10,7 @@ use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::slot_migration::SlotMigration;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::slot_migration::import::Proposal;
+use crate::service::slot_migration::leftovers::is_trimming;
 use crate::service::slot_migration::{MigrationContext, export, export_redis, import, tasks};
 use crate::spec::*;
 

@@ -1,8 +1,6 @@
 //! CLUSTERSCAN: SCAN through a whole cluster. A cursor is `FINGERPRINT-{TAG}-OFFSET`. Clients route it by the slot of
 //! the tag. A node resumes at the offset if the fingerprint matches its own key order, and otherwise restarts the slot.
 
-use russet_server::internal::parse_scan_cursor;
-
 use super::cluster_of;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::slots::SlotSet;
@@ -11,6 +9,7 @@ use crate::commands::generic::scan::{Walk, expire_separately};
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::proxy::cursor::{self, TABLE_OFFSET_BITS};
+use crate::server::scan_cursor::parse_scan_cursor;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 use crate::storage::Type;

@@ -1,7 +1,5 @@
 //! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
-use russet_server::internal::end_leftovers_in;
-
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
@@ -9,9 +7,9 @@ use crate::cluster::node::MYSELF;
 use crate::cluster::{Cluster, SlotAction};
 use crate::commands::replication::log_role_request;
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 use crate::service::cluster::{repair, setslot};
+use crate::service::slot_migration::leftovers::end_leftovers_in;
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 use crate::spec::*;

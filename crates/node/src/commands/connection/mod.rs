@@ -4,15 +4,14 @@ mod client;
 mod filter;
 mod tracking;
 
-use russet_server::internal::audit;
-use russet_server::internal::disk_stall;
-
 use crate::acl::{Context, DEFAULT_USER};
 use crate::base::shown::shown;
 use crate::resp::{CommandError, Proto};
 use crate::server::client::transaction;
-use crate::server::{self, context, permission};
-use crate::server::{Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::{
+    self, Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, context, permission,
+};
+use crate::service::disk_stall;
 use crate::service::slot_migration::{MigrationContext, export_redis};
 use crate::spec::*;
 

@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use russet_server::internal::check_client_state;
-
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::server::client::tracking::{self, TrackingOptions};
 use crate::server::context::Args;
 use crate::server::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
 
 pub(super) const CLIENT_CACHING: Command = Command {

@@ -1,10 +1,9 @@
 //! BLESS: exempts keys from eviction.
 
-use russet_protocols::internal::Feature;
-
 use super::scan::{Walk, reply_page};
 use crate::commands::help;
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -1,15 +1,15 @@
 //! Commands that act on whole databases or wait for replicas.
 
-use russet_server::internal::proxy;
-
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
-use crate::server::context;
-use crate::server::{ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
+use crate::server::proxy::handlers;
+use crate::server::{
+    ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason, context,
+};
 use crate::service::replication::{ReplicationContext, master};
-use crate::service::{aof, snapshot, snapshot_queue};
+use crate::service::{PersistenceContext, aof, commit, snapshot, snapshot_queue};
 use crate::spec::*;
 
 pub(super) const DBSIZE: Command = Command {
@@ -117,7 +117,8 @@ pub(super) const WAITAOF: Command = Command {
 
 fn dbsize(cx: &mut ServerContext<'_>) -> CommandResult {
     let db = cx.db_index();
-    let migrated = if cx.client().flags.has(ClientFlags::PROXY_LINK) { proxy::migrated_keys(cx.server, db) } else { 0 };
+    let migrated =
+        if cx.client().flags.has(ClientFlags::PROXY_LINK) { handlers::migrated_keys(cx.server, db) } else { 0 };
     let size = cx.server.keyspace.db(db).len().saturating_sub(migrated);
     cx.reply.int(size as i64);
     Ok(Outcome::Done)
@@ -178,7 +179,8 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
         snapshot::cancel(&mut server.persistence, &mut server.keyspace);
         master::drop_snapshot(&mut ReplicationContext::of(server));
         if !server.config.save.0.is_empty() {
-            russet_server::internal::abort_obsolete_snapshot(cx);
+            let event = snapshot_queue::abort_obsolete(&mut PersistenceContext::of(cx.server));
+            commit::route(cx.server, event);
             // The result of the save is ignored here: a failure is logged, and later writes are refused.
             cx.server.persistence.is_ahead = true;
             let _ = snapshot_queue::save_now(cx.server);

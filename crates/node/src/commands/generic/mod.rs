@@ -229,7 +229,7 @@ fn delete(cx: &mut DataContext<'_>, freeing: Freeing) -> CommandResult {
             removed += 1;
         } else {
             cx.db.invalidate_missing(key);
-            russet_data::internal::cache_stats::note_absent_deletion(&mut cx.db, key);
+            crate::keyspace::cache_stats::note_absent_deletion(&mut cx.db, key);
         }
     }
     cx.reply.int(removed);

@@ -4,9 +4,6 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use russet_core::internal::Headroom;
-use russet_server::internal::audit::{SORT_BY_DENIED, SORT_GET_DENIED};
-
 use crate::base::number::{parse_f64, parse_i64};
 use crate::base::partial_sort::sort_range;
 use crate::base::slot::Slot;
@@ -16,10 +13,12 @@ use crate::commands::unexpired::LiveSet;
 use crate::keyspace::{KeepTtl, Notify, lru};
 use crate::persistence::rdb::build::{BuildLimits, Building, Head};
 use crate::resp::CommandError;
+use crate::server::audit::denial::{SORT_BY_DENIED, SORT_GET_DENIED};
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
+use crate::storage::headroom::Headroom;
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
 use crate::types::string;

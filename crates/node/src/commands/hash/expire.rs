@@ -2,21 +2,19 @@
 
 use std::borrow::Cow;
 
-use russet_core::internal::TemplateRange;
-use russet_protocols::internal::Feature;
-
 use crate::base::number;
 use crate::base::shown::shown;
-use crate::commands::subkey_expiry::FIELD_EXPIRY;
 use crate::commands::subkey_expiry::{
-    Condition, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
+    Condition, FIELD_EXPIRY, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::EntryMut;
 use crate::types::hash::{self, FieldTtl, HashRef};
+use crate::types::hash_template::TemplateRange;
 
 use super::read::{reply_value, reply_values};
 use super::{delete_if_empty, limits, lookup_before_write, write};

@@ -1,18 +1,18 @@
 //! HIMPORT: creates many hashes with the same fields. The client declares the field names once, and they are stored
 //! with its connection.
 
-use russet_core::internal::{TEMPLATE_RESTORE, TemplateRange};
-use russet_server::internal::check_client_state;
-
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;
 use crate::resp::CommandError;
+use crate::resp::spelling::TEMPLATE_RESTORE;
 use crate::server::client::fieldset::Fieldset;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
 use crate::storage::{Shared, Type};
 use crate::types::Limits;
 use crate::types::hash::{self, HashRef};
+use crate::types::hash_template::TemplateRange;
 
 pub(super) const HIMPORT: Command = Command {
     info: CommandInfo {

@@ -4,20 +4,19 @@ mod expire;
 mod import;
 mod read;
 
-use russet_core::internal::{TEMPLATE_HMSET, TemplateRange, restore_template};
-use russet_protocols::internal::Feature;
-
 use crate::base::long_double::LongDouble;
 use crate::base::number;
 use crate::keyspace::{Db, Notify};
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::resp::spelling::TEMPLATE_HMSET;
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::spec::*;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, Type};
 use crate::types::Limits;
 use crate::types::hash::{self, HashRef};
+use crate::types::hash_template::{TemplateRange, restore_template};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[

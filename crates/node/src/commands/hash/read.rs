@@ -1,7 +1,5 @@
 //! Hashes: reading, sampling and scanning fields.
 
-use russet_core::internal::Lookup;
-
 use crate::base::texts::Texts;
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
@@ -18,6 +16,7 @@ use crate::storage::EntryRef;
 use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
 use crate::types::hash::{Field, HashRef};
+use crate::types::lookup::Lookup;
 
 use super::lookup;
 

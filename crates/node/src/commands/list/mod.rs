@@ -6,7 +6,6 @@ mod transfer;
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use russet_core::internal::compress_list;
 use smallvec::SmallVec;
 
 use crate::keyspace::{Db, Notify};
@@ -19,6 +18,7 @@ use crate::storage::listpack::{Needle, Order};
 use crate::storage::quicklist::{Entry, NodeLimits};
 use crate::storage::{EntryMut, Type};
 use crate::types::list::{self, End, ListRef};
+use crate::types::list_compression::compress_list;
 
 use super::elements::{negation_overflow, reply_element};
 

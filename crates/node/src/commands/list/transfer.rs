@@ -1,8 +1,7 @@
 //! Commands that move elements between lists or within one list, including the blocking forms.
 
-use russet_protocols::internal::Feature;
-
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::timeout_ms;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

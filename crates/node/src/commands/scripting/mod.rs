@@ -4,8 +4,6 @@ mod functions;
 
 use std::sync::Arc;
 
-use russet_server::internal::check_script_cache;
-
 use crate::base::shown::shown;
 use crate::base::texts::Texts;
 use crate::dispatch::gates;
@@ -13,6 +11,7 @@ use crate::resp::CommandError;
 use crate::scripting::{Kind, Run, Sha, Shebang, Stay, Words};
 use crate::server::scripting::{Freeing, ScriptRequest, Scripting};
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
+use crate::service::memory::accumulation::check_script_cache;
 use crate::spec::*;
 
 use super::help;

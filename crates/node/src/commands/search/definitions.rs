@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use russet_search::internal::is_duplicate_field;
-
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
+use crate::search::error::is_duplicate_field;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
@@ -219,7 +218,7 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut catalog = Catalog::clone(cx.server.keyspace.indexes.catalog());
     // The version can stay unchanged, because among catalogs with equal versions, the one with more indexes takes
     // precedence.
-    catalog.import(&russet_data::internal::read_index(cx.argv[3], version));
+    catalog.import(&crate::persistence::rdb::indexes::read_payload(cx.argv[3], version));
     definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     succeed(cx)
 }

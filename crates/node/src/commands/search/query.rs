@@ -1,7 +1,5 @@
 //! Commands that read an index.
 
-use russet_server::internal::search::explain;
-
 use crate::resp::CommandError;
 use crate::search::plan::Kind;
 use crate::server::context::{self, Args};
@@ -9,6 +7,7 @@ use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::search::access::Caller;
 use crate::service::search::cursor::{self, Page};
 use crate::service::search::query::QueryTask;
+use crate::service::search::vocabulary::explain;
 use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
 

@@ -51,7 +51,7 @@ fn execute(cx: &mut ServerContext<'_>) -> CommandResult {
     if !psync.zip(index).is_some_and(may_replicate) {
         return Err(CommandError::coded("NOPERM This command also requires the permission to run PSYNC"));
     }
-    if !russet_server::internal::search::PROTOCOL_VERSIONS.contains(&cx.argv[1]) {
+    if !crate::service::search::protocol::VERSIONS.contains(&cx.argv[1]) {
         return Err(CommandError::err("Unsupported version of the search protocol"));
     }
     let request: Request = protocol::decode(cx.argv[2])?;

@@ -2,8 +2,7 @@
 
 use crate::base::account::Account;
 use crate::base::glob::{self, Case};
-use crate::resp::Output;
-use crate::resp::{CommandError, Reply};
+use crate::resp::{CommandError, Output, Reply};
 use crate::server::table::CommandEntry;
 use crate::server::{Command, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
 use crate::spec::*;
@@ -167,7 +166,7 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
     }
     let info = table.entry(id).info();
     if info.name == "exec" && request.len() > 1 {
-        let positions = russet_server::internal::exec_key_positions(request);
+        let positions = crate::server::exec_conditions::positions(request);
         return Ok(positions.map(|at| (at, KeyFlags::RO.or(KeyFlags::ACCESS))).collect());
     }
     if info.keys.iter().all(|spec| spec.flags.has(KeyFlags::NOT_KEY)) {

@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use russet_server::internal::{config_rewrite, next_start};
-
 use crate::base::disk::reason;
 use crate::config::rewrite::Extent;
 use crate::config::set::{self, Permit};
@@ -11,7 +9,9 @@ use crate::config::{Config, Directive, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply};
+use crate::server::{
+    Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply, config_rewrite, next_start,
+};
 use crate::service::{PersistenceContext, aof, snapshot};
 use crate::spec::*;
 
@@ -103,7 +103,7 @@ fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();
-    russet_data::internal::cache_stats::reset(&mut server.keyspace);
+    crate::keyspace::cache_stats::reset(&mut server.keyspace);
     server.commands.reset_stats();
     server.metrics.slot_stats = Default::default();
     server.replication.syncs = [0; 3];
@@ -147,7 +147,7 @@ pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), Co
     let new = config_rewrite::new_content(server, &old, Vec::new(), extent);
     let new = new.map_err(|why| rewrite_error(&why))?;
     next_start::check_config_file(server, &new).map_err(|why| rewrite_error(&why))?;
-    russet_server::internal::reserves::replace_config_file(server, path, &new)
+    crate::service::reserves::replace_config_file(server, path, &new)
         .map_err(|error| rewrite_error(&reason(&error)))?;
     config_rewrite::note_saved(server);
     crate::base::log::notice("CONFIG REWRITE executed with success.");
@@ -262,8 +262,8 @@ pub(crate) fn set_directives(cx: &mut ServerContext<'_>, rest: &[&[u8]]) -> Comm
     }
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);
-        let limit = russet_server::internal::cache_stats::limit_of(cx.server);
-        russet_data::internal::cache_stats::cron(&mut cx.server.keyspace, limit);
+        let limit = crate::dispatch::memory::cache_limit(cx.server);
+        crate::keyspace::cache_stats::cron(&mut cx.server.keyspace, limit);
         // Start converting the keys' access bits to the new eviction policy. With few keys, this finishes before the
         // reply.
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);

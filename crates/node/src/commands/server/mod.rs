@@ -11,10 +11,9 @@ pub(in crate::commands) mod module;
 mod persistence;
 mod slowlog;
 
-use russet_server::internal::proxy;
-
 use crate::dispatch::gates;
 use crate::resp::CommandError;
+use crate::server::proxy::handlers;
 use crate::server::{
     ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
 };
@@ -62,9 +61,9 @@ const INFO_COMMAND: Command = Command {
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
     crate::service::replication::stale_master::note_info_request(cx.server, cx.client);
-    let mut text = russet_server::internal::info_text(cx.server, cx.client, &cx.argv[1..]);
+    let mut text = crate::server::metrics::info::text_for(cx.server, Some(cx.client), &cx.argv[1..]);
     if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
-        text = proxy::info(cx.server, &text);
+        text = handlers::info(cx.server, &text);
     }
     // Error codes can contain arbitrary bytes chosen by scripts.
     let mut bytes = Vec::new();

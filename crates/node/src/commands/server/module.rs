@@ -3,7 +3,7 @@
 
 use crate::base::log;
 use crate::base::quote::quoted;
-use russet_core::internal::ALL_MODULES;
+use crate::config::built_in::ALL_MODULES;
 
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};

@@ -1,8 +1,5 @@
 //! Commands for expiring set members.
 
-use russet_core::internal::subkey;
-use russet_protocols::internal::Feature;
-
 use super::{add_members, lookup_before_write};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
@@ -11,11 +8,13 @@ use crate::commands::subkey_expiry::{
     Condition, MEMBER_EXPIRY, MEMBERS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::types::hash::FieldTtl;
+use crate::types::subkey;
 
 const MEMBER_LIST: Argument = block("members", &[integer("nummembers"), string("member").multiple()]).token("MEMBERS");
 const CONDITION: Argument =

@@ -3,10 +3,6 @@
 mod algebra;
 mod expire;
 
-use russet_core::internal::subkey::{self, Member};
-
-use russet_core::internal::{Expiries, Lookup};
-
 use crate::base::texts::Texts;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_sample_header,
@@ -16,14 +12,16 @@ use crate::commands::unexpired::{LiveSet, copy_unexpired, draw_unexpired};
 use crate::keyspace::db::is_due;
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::server::context;
 use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::spec::*;
 use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, EntryRef, Object, Type};
+use crate::types::lookup::{Expiries, Lookup};
 use crate::types::set::{self, SetRef};
+use crate::types::set_expiry::Member;
+use crate::types::subkey;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -320,11 +318,11 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
         set::reserve(&mut entry, members.len(), limits, seed);
         return Ok(fill(&mut entry));
     }
-    let value = russet_core::internal::new_set_for(members, limits, seed);
+    let value = crate::types::set::new_value_for(members, limits, seed);
     let mut entry = cx.db.add(key, Type::Set, value, None);
     let added = fill(&mut entry);
     if added < members.len() as u64 {
-        russet_core::internal::shrink_set(&mut entry);
+        crate::types::hash::shrink_to_fit(&mut entry);
     }
     Ok(added)
 }

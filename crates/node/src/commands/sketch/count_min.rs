@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use russet_protocols::internal::Feature;
-
 use crate::base::number::{parse_f64, parse_i64};
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

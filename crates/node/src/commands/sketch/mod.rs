@@ -7,8 +7,6 @@ pub mod cuckoo;
 pub mod tdigest;
 pub mod topk;
 
-use russet_core::internal::Headroom;
-
 use crate::base::number::parse_i64;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::Db;
@@ -17,6 +15,7 @@ use crate::server::context::known_memory;
 use crate::server::{CommandResult, DataContext, Outcome};
 use crate::spec::*;
 use crate::storage::alloc;
+use crate::storage::headroom::Headroom;
 use crate::types::sketch::{self, Budget, Layered, Sketch};
 
 // ACL key permissions follow from ACCESS and UPDATE. RedisBloom omits both, so it does not enforce `%R~` and `%W~`.

@@ -1,9 +1,8 @@
 //! Adding stream entries, and the records that make XADD idempotent.
 
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

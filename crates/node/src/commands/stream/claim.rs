@@ -2,8 +2,6 @@
 
 use std::ops::Bound;
 
-use russet_core::internal::EntryLookup;
-
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::keyspace::Notify;
@@ -11,6 +9,7 @@ use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::stream::lookup::EntryLookup;
 use crate::storage::stream::{Name, Stream, StreamId};
 use crate::types::stream::{self, parse_id};
 

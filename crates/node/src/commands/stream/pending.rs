@@ -2,10 +2,9 @@
 
 use std::ops::Bound;
 
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer as parse_integer};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

@@ -2,8 +2,6 @@
 
 use std::ops::Bound;
 
-use russet_core::internal::EntryLookup;
-
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::base::time::UnixMillis;
@@ -12,6 +10,7 @@ use crate::server::context::{self, Args};
 use crate::server::{Block, Command, CommandResult, DataContext, Handler, Outcome, TimeoutReply};
 use crate::spec::*;
 use crate::storage::Type;
+use crate::storage::stream::lookup::EntryLookup;
 use crate::storage::stream::{ConsumerGroup, Entry, Name, Stream, StreamId};
 use crate::types::stream;
 

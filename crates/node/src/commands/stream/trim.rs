@@ -1,12 +1,11 @@
 //! The trimming options of XADD and XTRIM, and the propagation of a trim.
 
-use russet_core::internal::Trimmed;
-use russet_protocols::internal::Feature;
-
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::DataContext;
 use crate::server::context::integer;
+use crate::storage::stream::trimmed::Trimmed;
 use crate::storage::stream::{References, Stream, StreamId, Threshold, Trim};
 
 use super::id;

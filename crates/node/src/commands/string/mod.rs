@@ -12,8 +12,6 @@ use std::ops::Range;
 
 use std::iter::once;
 
-use russet_core::internal::change_ranges;
-
 use crate::keyspace::Notify;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::integer as parse_integer;
@@ -22,6 +20,7 @@ use crate::spec::*;
 use crate::storage::{EntryMut, EntryRef, Object, Type, Value};
 use crate::types;
 use crate::types::bitmap::new_bytes;
+use crate::types::string_edit::change_ranges;
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[

@@ -508,7 +508,7 @@ fn getdel(cx: &mut DataContext<'_>) -> CommandResult {
         Some(entry) => reply_string(&mut cx.reply, entry),
         None => {
             cx.db.invalidate_missing(key);
-            russet_data::internal::cache_stats::note_absent_deletion(&mut cx.db, key);
+            crate::keyspace::cache_stats::note_absent_deletion(&mut cx.db, key);
             cx.reply.null();
             return Ok(Outcome::Done);
         }

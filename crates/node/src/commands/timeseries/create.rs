@@ -1,12 +1,12 @@
 //! Creating a series, and changing its options.
 
-use russet_protocols::internal::Feature;
 use russet_timeseries::arguments::{self, DefaultRule};
 use russet_timeseries::{Encoding, Error, Options, Rule, Series};
 
 use super::{KEY, WRITE, changed, default_policy, failure, reply_ok, run, update};
 use crate::base::hash::KeyOrder;
 use crate::keyspace::Notify;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

@@ -7,15 +7,15 @@ pub(super) mod rules;
 pub(super) mod select;
 pub(super) mod write;
 
-use russet_core::internal::read_series;
-use russet_server::internal::timeseries::{command_error, latest_of};
 use russet_timeseries::{DuplicatePolicy, Error, Sample, Series};
 
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
 use crate::server::{CommandResult, DataContext, Outcome};
+use crate::service::timeseries::{command_error, latest_of};
 use crate::spec::*;
 use crate::types::module;
+use crate::types::timeseries::read_series;
 
 const READ_KEY: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);
 const WRITTEN_KEY: KeyFlags = KeyFlags::RW.or(KeyFlags::UPDATE);

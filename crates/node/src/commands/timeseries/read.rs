@@ -1,6 +1,5 @@
 //! The latest sample of a series, its description, and reading that waits for samples.
 
-use russet_server::internal::timeseries::{write_labels, write_last};
 use russet_timeseries::arguments::{self, TIME_MAX};
 use russet_timeseries::{Error, Query};
 
@@ -10,6 +9,7 @@ use crate::base::number::format_f64;
 use crate::resp::Reply;
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::{Command, DataContext, Handler, Outcome};
+use crate::service::timeseries::{write_labels, write_last};
 use crate::spec::*;
 use crate::storage::Type;
 

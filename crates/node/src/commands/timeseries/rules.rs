@@ -3,7 +3,6 @@
 //! A link is in effect only while both series name each other. Deleting one of them therefore needs no change to the
 //! other, whose half of the link is ignored, and removed when its rules next change.
 
-use russet_core::internal::read_series;
 use russet_timeseries::{Error, Key, Rule, Series, arguments};
 
 use super::{NO_KEY, WRITE, WRITTEN_KEY, changed, reply_ok, run, update, view};
@@ -12,6 +11,7 @@ use crate::server::{Command, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::OwnedEntry;
 use crate::types::module;
+use crate::types::timeseries::read_series;
 
 pub(crate) const COMMANDS: &[Command] = &[TS_CREATERULE, TS_DELETERULE];
 

@@ -1,12 +1,12 @@
 //! The commands that select series by label. They name no keys, so any node of a cluster accepts them.
 
-use russet_server::internal::task::{is_alone, scheduler};
-use russet_server::internal::timeseries::{LabelQuery, ShardRequest};
-
 use super::range::{AGGREGATION, COUNT, FROM, TIMES, TO, VALUES};
 use super::{LATEST, READ};
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
+use crate::service::task::scheduler;
+use crate::service::task::shards::is_alone;
+use crate::service::timeseries::{LabelQuery, ShardRequest};
 use crate::spec::*;
 
 pub(crate) const COMMANDS: &[Command] = &[TS_MGET, TS_MRANGE, TS_MREVRANGE, TS_QUERYINDEX, TS_QUERYLABELS, TS_SELECT];

@@ -1,15 +1,14 @@
 //! VADD.
 
-use russet_core::internal::Headroom;
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::workers::LongWork;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
+use crate::storage::headroom::Headroom;
 use crate::storage::vectors::{Projection, Quantization, Shape, VectorSet};
 use crate::types::vectors::{self, EF_MAX, M_MAX, M_MIN};
 

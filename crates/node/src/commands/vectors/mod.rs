@@ -6,11 +6,10 @@ mod search;
 
 use std::ops::Bound;
 
-use russet_protocols::internal::Feature;
-
 use crate::base::number::parse_i64;
 use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_double, reply_missing_key};
 use crate::keyspace::Db;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;

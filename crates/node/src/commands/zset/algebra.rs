@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use russet_protocols::internal::Feature;
-
 use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
+use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};

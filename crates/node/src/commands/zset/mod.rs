@@ -7,8 +7,6 @@ mod pop;
 pub(super) mod range;
 mod transfer;
 
-use russet_core::internal::Lookup;
-
 use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::base::texts::Texts;
@@ -18,12 +16,12 @@ use crate::commands::elements::{
 };
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::spec::*;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, OwnedEntry, Type};
 use crate::types::Limits;
+use crate::types::lookup::Lookup;
 use crate::types::zset::{self, Change, ZsetRef};
 
 /// The commands of this family.

@@ -175,7 +175,7 @@ pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
 }
 
 /// Does a Pub/Sub message fit a packet?
-pub(crate) fn fits_packet(channel: &[u8], message: &[u8]) -> bool {
+pub fn fits_packet(channel: &[u8], message: &[u8]) -> bool {
     channel.len() + message.len() <= PUBLISHED_BYTES_MAX
 }
 

@@ -16,8 +16,8 @@
 
 pub(crate) mod decoder;
 pub(crate) mod encoder;
-pub(crate) mod sender;
-pub(crate) mod snapshot;
+pub mod sender;
+pub mod snapshot;
 #[cfg(test)]
 mod tests;
 

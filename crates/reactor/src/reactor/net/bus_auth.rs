@@ -2,10 +2,9 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 
-use russet_core::internal::Table;
-
 use crate::base::link::{LinkEnd, LinkOwner};
 use crate::base::log;
+use crate::base::table::Table;
 use crate::config::Config;
 
 use super::MainLoop;

@@ -4,7 +4,6 @@ use std::io;
 
 use mio::Token;
 use mio::event::Event;
-use russet_server::internal::{skip_turn, uploads};
 
 use super::connection::{Connection, ReadEnd, Socket};
 use super::io_threads::Address;
@@ -13,6 +12,8 @@ use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
+use crate::service::memory::uploads;
+use crate::service::replication::master::output::skip_turn;
 use crate::service::replication::{ReplicationContext, in_sync, master};
 use crate::storage::alloc;
 use crate::time_share;
@@ -299,7 +300,7 @@ impl MainLoop {
         let sent_before = self.node.server.stats.total_net_output_bytes;
         let mut deferred = 0;
         for &index in &pending {
-            if russet_server::internal::defers_send(&self.node.server, index, sent_before) {
+            if crate::dispatch::backpressure::defers_send(&self.node.server, index, sent_before) {
                 // Move the deferred client to the front of the list, so that it is written first in the next turn.
                 self.node.server.pending_writes.insert(deferred, index);
                 deferred += 1;

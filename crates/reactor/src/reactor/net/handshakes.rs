@@ -4,15 +4,13 @@
 use std::collections::VecDeque;
 use std::io;
 
-use russet_core::internal::Table;
-use russet_server::internal::audit;
-
 use super::MainLoop;
 use super::connection::{Connection, Peer};
 use crate::base::log;
+use crate::base::table::Table;
 use crate::reactor::tls::failure::{FailureKind, HandshakeFailure};
 use crate::reactor::{descriptors, tls};
-use crate::server::{ClientId, ClientIndex, permission};
+use crate::server::{ClientId, ClientIndex, audit, permission};
 
 /// The handshake timeout in microseconds. It is enforced only if connections are scarce.
 const HANDSHAKE_US: u64 = 10_000_000;

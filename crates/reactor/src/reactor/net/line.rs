@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use russet_core::internal::Table;
-
+use crate::base::table::Table;
 use crate::cluster::wire;
 
 use super::bus_auth::AuthLayer;

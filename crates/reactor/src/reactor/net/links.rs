@@ -9,15 +9,15 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Token};
-use russet_core::internal::shrink_slots;
-use russet_server::internal::disk_stall;
 use socket2::{Domain, Protocol, Type};
 
 use crate::base::account::Account;
 use crate::base::disk::reason;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
+use crate::base::table::shrink_slots;
 use crate::node::{LinkAddresses, READ_BYTES_MAX};
+use crate::service::disk_stall;
 use crate::time_share;
 
 use super::MainLoop;

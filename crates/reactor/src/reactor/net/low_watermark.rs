@@ -8,10 +8,9 @@
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
 
-use russet_core::internal::Table;
-
 use super::MainLoop;
 use super::connection::{Connection, ReadEnd, Socket};
+use crate::base::table::Table;
 use crate::reactor::sys;
 use crate::server::{ClientId, ClientIndex};
 

@@ -28,13 +28,12 @@ use std::time::{Duration, SystemTime};
 
 use mio::net::UnixStream;
 use mio::{Events, Interest, Poll, Token};
-use russet_core::internal::{SHRINK_INTERVAL_US, Table, shrink_slots};
-use russet_node::internal::shrink_read_batch;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::base::account::{Account, Charge};
 use crate::base::disk::reason;
 use crate::base::log;
+use crate::base::table::{SHRINK_INTERVAL_US, Table, shrink_slots};
 use crate::base::time::MonoTime;
 use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
@@ -45,8 +44,7 @@ use super::freeze::FreezeDetector;
 use super::host::{Changes, Clock};
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
-use super::sys;
-use super::tls;
+use super::{sys, tls};
 use connection::Connection;
 use departed::Departed;
 use io_threads::IoThreads;
@@ -244,7 +242,7 @@ impl MainLoop {
             huge_pages.handle_turn(&self.node.server, turn_us);
             if now.mono >= decay_at {
                 decay_at = now.mono.plus_us(DECAY_US);
-                russet_core::internal::decay_idle_arenas();
+                crate::storage::arena::decay_idle_arenas();
             }
         }
     }
@@ -348,7 +346,7 @@ impl MainLoop {
     #[inline]
     fn report_freeze(&mut self) {
         if self.freeze_detector.as_ref().is_some_and(|detector| detector.take_freeze()) {
-            russet_server::internal::proxy::handle_freeze(&mut self.node.server.proxy);
+            crate::server::proxy::freeze::handle_freeze(&mut self.node.server.proxy);
         }
     }
 
@@ -438,7 +436,7 @@ impl MainLoop {
         sys::free_unused_templates();
         super::log_limit::log_due_summaries();
         for cache in &self.tls_sessions {
-            cache.maintain(russet_server::internal::tls_session_bytes_max(&self.node.server));
+            cache.maintain(crate::server::tls_sessions::tls_session_bytes_max(&self.node.server));
         }
     }
 
@@ -446,7 +444,7 @@ impl MainLoop {
     fn shrink_tables(&mut self) {
         let bytes = shrink_slots(&mut self.connections)
             + self.unread.shrink_if_sparse()
-            + self.gathered.as_deref_mut().map_or(0, shrink_read_batch)
+            + self.gathered.as_deref_mut().map_or(0, crate::node::ReadBatch::shrink_lists)
             + self.handshakes.shrink_queues()
             + self.watermarks.shrink_queue()
             + self.links.shrink_tables()

@@ -6,8 +6,6 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use russet_server::internal::exposure;
-
 use crate::acl::Acl;
 use crate::base::disk::reason;
 use crate::base::log;
@@ -18,7 +16,7 @@ use crate::node::Node;
 use crate::reactor::host::{Clock, RealHost};
 use crate::reactor::{audit_log, sys, tls};
 use crate::sentinel::{Sentinel, Settings};
-use crate::server::Identity;
+use crate::server::{Identity, exposure};
 
 use super::{PRODUCT, StartError, users};
 

@@ -1,8 +1,6 @@
 //! The users and roles that a server starts with.
 
-use russet_server::internal::load_acl_file;
-
-use crate::acl::{self, Acl};
+use crate::acl::{self, Acl, file};
 use crate::base::log;
 use crate::commands;
 use crate::config::Config;
@@ -46,7 +44,7 @@ pub(super) fn load(config: &Config, users: &[Entry], role: Role) -> Result<Acl, 
     }
     if !path.is_empty() {
         let content = std::fs::read(&*path).map_err(|error| acl::file::unreadable(&path, &error));
-        let loaded = content.and_then(|content| load_acl_file(&mut acl, &path, &content, new));
+        let loaded = content.and_then(|content| file::load(&mut acl, &path, &content, new));
         loaded.map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
     }
     Ok(acl)

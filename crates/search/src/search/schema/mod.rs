@@ -4,7 +4,7 @@
 //! and discarded, so two definitions are equal if they behave equally.
 
 mod create;
-pub(crate) mod extension;
+pub mod extension;
 mod field;
 pub mod info;
 pub mod rdb;

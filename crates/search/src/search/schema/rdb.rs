@@ -102,15 +102,8 @@ struct Loader<'a> {
 }
 
 /// Writes the body of the module AUX record, which follows the record's "when" integer.
-pub fn save(definitions: &[Definition], out: &mut dyn FieldWriter) {
-    out.number(definitions.len() as u64);
-    for definition in definitions {
-        save_index(definition, &Extension::default(), out);
-    }
-}
-
-/// Like `save`, with the extensions. Vector options are not part of the record.
-pub(crate) fn save_extended(catalog: &Catalog, out: &mut dyn FieldWriter) {
+/// Vector options are not part of it.
+pub fn save(catalog: &Catalog, out: &mut dyn FieldWriter) {
     out.number(catalog.definitions().len() as u64);
     for definition in catalog.definitions() {
         save_index(definition, catalog.extension(&definition.schema.name), out);
@@ -119,16 +112,11 @@ pub(crate) fn save_extended(catalog: &Catalog, out: &mut dyn FieldWriter) {
 
 /// Reads the body of the module AUX record, which follows the record's "when" integer. An index with an unsupported
 /// feature is left out, or loaded without the feature if no result changes. Both cases add a message to `warnings`.
-pub fn load(
-    fields: &mut dyn FieldReader,
-    version: u64,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<Definition>, &'static str> {
-    Ok(load_extended(fields, version, warnings)?.into_iter().map(|(definition, _)| definition).collect())
+pub fn load(fields: &mut dyn FieldReader, version: u64, warnings: &mut Vec<String>) -> Result<Catalog, &'static str> {
+    Ok(Catalog::extended(0, load_definitions(fields, version, warnings)?))
 }
 
-/// Like `load`, with the extensions.
-pub(crate) fn load_extended(
+fn load_definitions(
     fields: &mut dyn FieldReader,
     version: u64,
     warnings: &mut Vec<String>,
@@ -599,9 +587,18 @@ mod tests {
         Definition { schema: Schema::from_line(line).unwrap().into(), aliases: Vec::new() }
     }
 
+    /// Saves definitions without extensions. Unlike those of a catalog, they may share names.
+    fn save_plain(definitions: &[Definition], out: &mut dyn FieldWriter) {
+        out.number(definitions.len() as u64);
+        for definition in definitions {
+            save_index(definition, &Extension::default(), out);
+        }
+    }
+
     fn load_all(mut fields: Words, version: u64) -> (Vec<Definition>, Vec<String>) {
         let mut warnings = Vec::new();
-        let definitions = load(&mut fields, version, &mut warnings).unwrap();
+        let loaded = load_definitions(&mut fields, version, &mut warnings).unwrap();
+        let definitions = loaded.into_iter().map(|(definition, _)| definition).collect();
         assert!(fields.0.is_empty());
         (definitions, warnings)
     }
@@ -610,7 +607,7 @@ mod tests {
     fn records_equal_those_of_redisearch() {
         for (line, record) in RECORDED {
             let mut saved = Words::default();
-            save(&[definition(line)], &mut saved);
+            save_plain(&[definition(line)], &mut saved);
             assert_eq!(saved.0, words(record).0);
             assert_eq!(load_all(saved, 23), (vec![definition(line)], Vec::new()));
         }
@@ -643,13 +640,13 @@ mod tests {
     fn synonyms_and_the_language_and_payload_fields_equal_those_of_redisearch() {
         let record = "1 'i~ 524627 1 't~ 0 1 0 -1 0 d1.0 'HASH~ 1 '~ 0 1 'l~ 0 1 'p~ d1.0 0 \
             2 'boy~ 1 'g1~ 'child~ 2 'g1~ 'g2~ -1000 0";
-        let catalog = Catalog::extended(0, load_extended(&mut words(record), 23, &mut Vec::new()).unwrap());
+        let catalog = Catalog::extended(0, load_definitions(&mut words(record), 23, &mut Vec::new()).unwrap());
         let commands: Vec<_> =
             catalog.commands().iter().map(|words| words.join(&b' ').escape_ascii().to_string()).collect();
         let create = "FT.CREATE i ON HASH PREFIX 1  LANGUAGE_FIELD l PAYLOAD_FIELD p SCHEMA t TEXT WEIGHT 1.0";
         assert_eq!(commands, [create, "FT.SYNUPDATE i g1 boy child", "FT.SYNUPDATE i g2 child"]);
         let mut saved = Words::default();
-        save_extended(&catalog, &mut saved);
+        save(&catalog, &mut saved);
         assert_eq!(saved.0, words(record).0);
     }
 
@@ -659,7 +656,7 @@ mod tests {
             "1 'i~ 32851 1 'v~ 0 16 0 -1 8 2 3 10240 0 2 1 0 8 40 250 0 20 d0.01 'HASH~ 1 '~ 0 0 0 0 d1.0 0 0 -1000 0";
         let line = "i SCHEMA v VECTOR SVS-VAMANA 12 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP GRAPH_MAX_DEGREE 40 \
             CONSTRUCTION_WINDOW_SIZE 250 SEARCH_WINDOW_SIZE 20";
-        let (loaded, extension) = load_extended(&mut words(record), 25, &mut Vec::new()).unwrap().remove(0);
+        let (loaded, extension) = load_definitions(&mut words(record), 25, &mut Vec::new()).unwrap().remove(0);
         assert_eq!((loaded, extension.vector(0).vamana_degree), (definition(line), Some(40)));
     }
 
@@ -687,7 +684,7 @@ mod tests {
             schemas.map(|schema| Definition { schema: schema.into(), aliases: vec!["x".into(), "y".into()] }).collect();
         assert!(definitions.len() > 100);
         let mut saved = Words::default();
-        save(&definitions, &mut saved);
+        save_plain(&definitions, &mut saved);
         assert_eq!(load_all(saved, VERSION_WRITTEN), (definitions, Vec::new()));
     }
 
@@ -699,7 +696,7 @@ mod tests {
             let mut fields = words(RECORDED[rng.below(4) as usize].1);
             let position = rng.below(fields.0.len() as u64) as usize;
             fields.0[position] = replacements[rng.below(replacements.len() as u64) as usize].to_owned();
-            for loaded in load(&mut fields, 23, &mut Vec::new()).unwrap_or_default() {
+            for (loaded, _) in load_definitions(&mut fields, 23, &mut Vec::new()).unwrap_or_default() {
                 assert_eq!(loaded.schema.reparsed(&Extension::default()).as_ref(), Ok(&*loaded.schema));
             }
         }

@@ -3,10 +3,10 @@
 //! `commands` decides what may be recorded of a command, `record` formats a line, and `queue` holds the lines for the
 //! program's writer thread. There is deliberately no filter, and no command can affect the log.
 
-pub(crate) mod commands;
-pub(crate) mod denial;
-pub(crate) mod queue;
-pub(crate) mod record;
+pub mod commands;
+pub mod denial;
+pub mod queue;
+pub mod record;
 
 use self::denial::is_denial;
 use self::record::{Priority, Record};

@@ -3,10 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use russet_core::internal::Table;
-
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::NodeId;

@@ -21,10 +21,9 @@ pub mod watch;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use russet_core::internal::shrink_slots;
-
 use crate::base::bits::bits;
 use crate::base::commit::{CommitEpoch, PropagationOffset};
+use crate::base::table::shrink_slots;
 use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
@@ -116,7 +115,7 @@ bits! {
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
     }
-    pub(crate) {
+    unnamed {
         /// A write waits among the requests of a client whose output is paused.
         WRITE_WAITS = 47;
         /// A link from another node's proxy port, authenticated as a user who may run ACL SETUSER.

@@ -101,7 +101,7 @@ pub fn leave(server: &mut Server, id: ClientId) {
 }
 
 /// Removes the entries of disconnected clients from the table, for a slice of time.
-pub(crate) fn sweep(server: &mut Server) {
+pub fn sweep(server: &mut Server) {
     if !server.tracking.wants_sweep() {
         return;
     }

@@ -84,7 +84,7 @@ impl Client {
     }
 
     #[inline]
-    pub(crate) fn transport_bytes(&self) -> usize {
+    pub fn transport_bytes(&self) -> usize {
         let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
         CONNECTION_BYTES + tls
     }

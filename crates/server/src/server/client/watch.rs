@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::internal::Table;
-
+use crate::base::table::Table;
 use crate::keyspace::db::is_due;
 use crate::keyspace::{Db, DbIndex, OnDue};
 use crate::storage::alloc::good_size;

@@ -1,11 +1,10 @@
 //! The settings and the reply format of CACHE.STATS. The keyspace collects the figures.
 
-use russet_core::internal::split_prefixes;
-use russet_data::internal::cache_stats::{self, Curve, Figure, Figures, Report};
-
 use crate::base::number::{parse_f64, parse_u64};
 use crate::config::Config;
-use crate::keyspace::Keyspace;
+use crate::config::prefixes::split_prefixes;
+use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
+use crate::keyspace::{Keyspace, cache_stats};
 use crate::resp::Reply;
 use crate::server::peer::frame;
 

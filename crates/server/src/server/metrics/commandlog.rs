@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use russet_core::internal::Table;
-
+use crate::base::table::Table;
 use crate::storage::alloc::good_size;
 
 /// The kind of command log.

@@ -1,6 +1,6 @@
 //! The part of the `fields!` macro that keeps each value on its line.
 
-use russet_core::internal::{is_line_break, one_line};
+use crate::base::one_line::{is_line_break, one_line};
 
 /// A trait, so that the macro accepts both a `String` and a reference to one.
 pub trait FieldText {

@@ -3,10 +3,9 @@
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
-use russet_core::internal::{one_line, template_totals};
-
 use crate::base::account::Account;
 use crate::base::host::ProcessFacts;
+use crate::base::one_line::one_line;
 use crate::config::modules::BuiltInModule;
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
@@ -15,10 +14,10 @@ use crate::pubsub::Kind;
 use crate::server::memory::{Budget, UNLIMITED};
 use crate::server::metrics::history::History;
 use crate::storage::alloc::AllocatorStats;
+use crate::storage::template;
 
 use super::process_sample::ProcessSample;
-use super::stats::IoThreadStats;
-use super::stats::Stall;
+use super::stats::{IoThreadStats, Stall};
 use super::{history, hotkeys, replication_info};
 use crate::server::certificates::Certificates;
 use crate::server::client::Client;
@@ -89,7 +88,7 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
 }
 
 /// Like `text`. If there is a `reader`, it sees only the names of the keys that its user may read.
-pub(crate) fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]]) -> String {
+pub fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]]) -> String {
     let asks = |word: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
     let default = wanted.is_empty() || asks("default");
     let all = asks("all") || asks("everything");
@@ -124,7 +123,7 @@ pub(crate) fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[
                 write(server.metrics.history.insert(history), &mut text);
             }
             Writer::KeySizes => {
-                server.with_size_histograms(russet_data::internal::SizeHistograms::request);
+                server.with_size_histograms(crate::keyspace::size_histograms::SizeHistograms::request);
                 text.push_str(&server.ext().size_histograms.1.text());
             }
             Writer::Hotkeys => {
@@ -161,7 +160,7 @@ pub fn as_standalone(text: &str) -> String {
 macro_rules! fields {
     ($out:expr; $($name:literal: $value:expr;)*) => {
         $({
-            use $crate::internal::FieldText as _;
+            use $crate::server::metrics::field_text::FieldText as _;
             $out.push_str(concat!($name, ":"));
             let value_start = $out.len();
             // Writing to a string cannot fail.
@@ -196,7 +195,7 @@ fn write_server(server: &Server, out: &mut String) {
     fields! { out;
         "redis_version": server.redis_version();
         "russet_version": env!("CARGO_PKG_VERSION");
-        "russet_git_sha1": russet_core::internal::build_commit();
+        "russet_git_sha1": crate::base::build_info::build_commit();
         "server_name": "russet";
         "redis_git_sha1": "00000000";
         "redis_git_dirty": 0;
@@ -441,7 +440,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "used_memory_functions": scripts.functions;
         "used_memory_scripts": scripts.eval + scripts.functions;
         "used_memory_scripts_human": human(scripts.eval + scripts.functions);
-        "used_memory_hash_templates": template_totals().1;
+        "used_memory_hash_templates": template::totals().1;
         "maxmemory": maxmemory;
         "maxmemory_human": human(maxmemory as usize);
         "maxmemory_policy": String::from_utf8_lossy(&policy);
@@ -475,7 +474,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "lazyfree_pending_objects": server.keyspace.garbage.pending();
         "lazyfreed_objects": server.keyspace.garbage.freed();
         "process_memory_limit": server.memory.process_limit;
-        "allocator_size_classes": russet_core::internal::CLASSES_PER_DOUBLING;
+        "allocator_size_classes": crate::storage::size_class::CLASSES_PER_DOUBLING;
     }
     let compression = &server.keyspace.compression;
     let totals = &server.keyspace.compression.totals;
@@ -705,7 +704,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "avg_pipeline_length_sum": ext.input_requests;
         "avg_pipeline_length_cnt": ext.input_slices;
         "avg_pipeline_length": format_args!("{:.2}", ratio(ext.input_requests as usize, ext.input_slices as usize));
-        "hash_templates": template_totals().0;
+        "hash_templates": template::totals().0;
         "slowlog_commands_count": slow.count;
         "slowlog_commands_time_ms_max": format_args!("{:.2}", slow.max as f64 / 1000.0);
         "slowlog_commands_time_ms_sum": format_args!("{:.2}", slow.sum as f64 / 1000.0);
@@ -754,7 +753,7 @@ fn write_cpu(process: &ProcessFacts, out: &mut String) {
 }
 
 fn write_modules(_: &Server, out: &mut String) {
-    for BuiltInModule { name, version, .. } in russet_core::internal::ALL_MODULES {
+    for BuiltInModule { name, version, .. } in crate::config::built_in::ALL_MODULES {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
         }

@@ -1,9 +1,9 @@
 //! Counters, logs and histograms, and the INFO text that reports them. Deliberately absent: the commands that read
 //! them. Updated by `dispatch`, `service` and the reactor.
 
-pub(crate) mod cache_stats;
+pub mod cache_stats;
 pub mod commandlog;
-pub(crate) mod field_text;
+pub mod field_text;
 pub mod history;
 pub mod hotkeys;
 pub mod info;

@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use russet_core::internal::Table;
-
 use super::lanes::{Arrival, Lane, Lanes};
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::config::{UserLimit, UserLimits};
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex};

@@ -3,7 +3,7 @@
 //! Deliberately absent: pooling and retries, which depend on whether a request may be repeated. Called by the proxy port,
 //! by slot migration, and by the links that search and CACHE.PURGE share.
 
-pub(crate) mod frame;
+pub mod frame;
 
 use super::Action;
 use crate::base::link::LinkId;

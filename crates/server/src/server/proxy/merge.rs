@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use russet_data::internal::cache_stats::Report;
-
 use super::frame::{elements, is_error, is_null, text};
 use crate::base::number::parse_i64;
 use crate::base::rng::Rng;
+use crate::keyspace::cache_stats::Report;
 use crate::resp::Reply;
 use crate::server::metrics::cache_stats;
 

@@ -9,8 +9,8 @@ mod blocking;
 mod census;
 mod chain;
 pub mod cursor;
-pub(crate) mod freeze;
-pub(crate) mod handlers;
+pub mod freeze;
+pub mod handlers;
 mod link;
 mod merge;
 mod outages;
@@ -19,7 +19,7 @@ mod part;
 mod plan;
 mod pool;
 mod relay;
-pub(crate) mod route;
+pub mod route;
 mod scripts;
 mod session;
 mod writes;
@@ -35,8 +35,6 @@ pub use session::{Session, Until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use russet_core::internal::{Table, shrink_slots};
-
 use super::client::QueuedCommand;
 use super::context::BigArg;
 use super::peer::frame;
@@ -44,6 +42,7 @@ use super::{Action, Client, ClientFlags, ClientId, ClientIndex, CommandId, Comma
 use crate::base::account::{Account, Ledger};
 use crate::base::rng::Rng;
 use crate::base::slot::{SLOTS, Slot};
+use crate::base::table::{Table, shrink_slots};
 use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeKey, Nodes};

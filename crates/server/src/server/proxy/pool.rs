@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use russet_core::internal::Table;
-
 use super::View;
 use super::link::{Identity, Link};
 use super::part::Lane;
 use crate::base::account::{Account, Ledger};
 use crate::base::link::{LinkId, LinkOwner};
+use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
 use crate::server::{Action, peer};

@@ -23,8 +23,6 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use russet_data::internal::Successor;
-
 use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
 use crate::base::job::Urgency;
@@ -36,6 +34,7 @@ use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
 use crate::persistence::aof::lineage::Lineage;
 use crate::persistence::aof::rewrite::CommandSink;
+use crate::persistence::aof::successor::Successor;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::aof::{Aof, AofState, Committing, Rewrite, Trust};
 use crate::persistence::claims::Written;

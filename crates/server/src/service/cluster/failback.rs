@@ -1,7 +1,6 @@
 //! Reports to the cluster's state machine whether this server's state allows a failback.
 
-use russet_protocols::internal::FailbackFacts;
-
+use crate::cluster::failback::FailbackFacts;
 use crate::replication::replicas::Replica;
 use crate::server::Server;
 use crate::service::sync_replication::master::is_successor;

@@ -217,7 +217,7 @@ fn send_keys(
         }
         let left_ms = entry.expire_at().map_or(0, |at| at.saturating_sub(now.0).max(1)).to_string();
         let is_wide = way.wants_wide;
-        let payload = russet_data::internal::dump_with_blessing(entry)
+        let payload = crate::persistence::rdb::redis_8_12::dump_with_blessing(entry)
             .unwrap_or_else(|| if is_wide { encode::dump_widely(entry) } else { encode::dump(entry) });
         let name: &[u8] = if config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" };
         let mut words = vec![name, &key, left_ms.as_bytes(), &payload];

@@ -1,10 +1,10 @@
 //! Connects the cluster's state machine to the server: the facts that it needs, and the effects of its events on
 //! clients and keys. Deliberately absent: the bus protocol (`crate::cluster`). Called by `node` and `commands`.
 
-pub(crate) mod failback;
+pub mod failback;
 pub mod migrate;
 pub mod nodes_conf;
-pub(crate) mod reconnect;
+pub mod reconnect;
 pub mod repair;
 pub mod setslot;
 

@@ -5,11 +5,10 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use russet_core::internal::Table;
-
 use crate::base::disk::{FileLock, parent, reason};
 use crate::base::host::Host;
 use crate::base::link::LinkId;
+use crate::base::table::Table;
 use crate::persistence::state_file::StateFile;
 
 /// Packets are dropped while this many bytes wait for the disk.

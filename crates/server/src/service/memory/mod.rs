@@ -1,14 +1,14 @@
 //! Keeps the working memory within its budget, and the process within its limit. Deliberately absent: the accounts
 //! themselves (`server::memory`) and eviction (`dispatch::memory`). Called by `node`.
 
-pub(crate) mod accumulation;
+pub mod accumulation;
 mod backlog;
 mod decision;
 mod process_limit;
 mod relief;
 mod reply_spill;
 mod room;
-pub(crate) mod uploads;
+pub mod uploads;
 
 use crate::base::account::Account;
 use crate::dispatch::memory;

@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use russet_core::internal::purge_completely;
-
 use super::decision::{self, Decision, Holdings, RELEASED_MIN, Reading, Response, decide};
 use super::{accumulation, relief, reply_spill, uploads};
 use crate::base::account::Account;
@@ -16,6 +14,7 @@ use crate::server::Server;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::pressure::Pressure;
 use crate::storage::alloc;
+use crate::storage::arena::purge_completely;
 
 /// The interval between two readings of the host's memory limit, which can change while the process runs in a
 /// container.

@@ -1,10 +1,9 @@
 //! Frees memory near the process's limit by closing cursors and clients, and by aborting background work.
 
-use russet_core::internal::spilled_bytes;
-
 use super::decision::{ABORTED_MIN, RELEASED_MIN, Relief};
 use crate::base::account::Account;
 use crate::base::log;
+use crate::resp::output::spill::spilled_bytes;
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::search::Search;
 use crate::server::{Client, ClientFlags, Server};

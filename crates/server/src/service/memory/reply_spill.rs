@@ -3,8 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use russet_core::internal::{FatalSize, SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
-
+use crate::resp::output::spill::{FatalSize, SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
 use crate::server::client::closing::{self, Holder, Shortage};
 use crate::server::pressure::{self, Level};
 use crate::server::{ClientFlags, Clients, Server};

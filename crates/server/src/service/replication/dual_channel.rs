@@ -11,17 +11,15 @@
 //! gets the stream during the snapshot. `Channel::Snapshot` marks the second connection, and holds the client ID of the
 //! first once that is known. A `Place` retains the log from an offset, for a replica that is expected to request it.
 
-use russet_protocols::internal::compression::CAPABILITY;
-
 use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::Replication;
+use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};
 use crate::server::ClientId;
-use crate::service::replication::DISCARD_OUTPUT;
-use crate::service::replication::ReplicationContext;
+use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 
 use super::master;
 

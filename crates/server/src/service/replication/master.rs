@@ -14,14 +14,12 @@
 //! `Sharing` is the snapshot that replicas are receiving: its `spool` buffers the bytes, and `is_whole` is set once all
 //! of them have been produced.
 
-pub(crate) mod output;
+pub mod output;
 mod shared_snapshot;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-
-use russet_protocols::internal::compression::CAPABILITY;
 
 use crate::base::account::Account;
 use crate::base::commit::ReplOffset;
@@ -30,14 +28,14 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::Replication;
+use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::temp_file::DiskQueue;
 use crate::server::client::wake::unblock_client;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
-use crate::service::replication::DISCARD_OUTPUT;
-use crate::service::replication::ReplicationContext;
+use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 
 use super::{dual_channel, older_replicas, retention, spill};
 use crate::service::epoch::{ASK_BYTES, GETACK};

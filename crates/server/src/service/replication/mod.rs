@@ -1,7 +1,7 @@
 //! Replication applied to a `Server`, on the master's and the replica's side. Deliberately absent: the log and the
 //! handshake's state machine (`crate::replication`). Called by `commands`, `node` and the other services.
 
-pub(crate) mod access_hints;
+pub mod access_hints;
 mod context;
 pub mod dual_channel;
 pub mod failover;
@@ -9,7 +9,7 @@ pub mod full_sync;
 pub mod in_sync;
 pub mod lost_data;
 pub mod master;
-pub(crate) mod older_replicas;
+pub mod older_replicas;
 pub(super) mod recovery;
 pub mod replica;
 pub(super) mod retention;

@@ -14,8 +14,6 @@
 //!
 //! A `Lockout` records a refused sync for INFO.
 
-use russet_protocols::internal::{Feature, FeatureSet};
-
 use super::master::name_of;
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -23,6 +21,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::MYSELF;
 use crate::keyspace::Keyspace;
 use crate::replication::Replication;
+use crate::replication::features::{Feature, FeatureSet};
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::search::catalog::Catalog;

@@ -1,7 +1,5 @@
 //! Runs a query on this server's index.
 
-use russet_search::internal::evaluation::{Collector, Plan, ShardResult};
-
 use crate::base::time::MonoTime;
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::Keyspace;
@@ -9,6 +7,7 @@ use crate::keyspace::db::is_due;
 use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
 use crate::resp::CommandError;
 use crate::search::catalog::not_found;
+use crate::search::evaluation::{Collector, Plan, ShardResult};
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::service::task::SearchContext;

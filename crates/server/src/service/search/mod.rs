@@ -13,7 +13,7 @@ pub mod protocol;
 pub mod purge;
 pub mod query;
 pub mod shard;
-pub(crate) mod vocabulary;
+pub mod vocabulary;
 
 pub use super::task::shards::is_alone;
 pub use super::task::{SearchContext, access, links, scheduler};

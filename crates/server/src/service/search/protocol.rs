@@ -4,11 +4,11 @@
 
 use std::ops::RangeInclusive;
 
-use russet_search::internal::evaluation;
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::indexes::Origin;
 use crate::search::catalog::{Encoded, Stamp};
+use crate::search::evaluation;
 use crate::search::plan::{Kind, Partial};
 
 use super::access::Caller;
@@ -19,6 +19,8 @@ pub use crate::service::task::message::{decode, encode};
 pub const VERSION: &[u8] = b"1";
 /// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`. An older node refuses it.
 pub(crate) const VERSION_BY_CALLER: &[u8] = b"1.1";
+/// The versions that this node accepts.
+pub const VERSIONS: [&[u8]; 2] = [VERSION, VERSION_BY_CALLER];
 
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Request {

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use russet_search::internal::evaluation::{self, Merger, Plan, ShardResult};
-
 use crate::acl::Acl;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
+use crate::search::evaluation::{Merger, Plan, ShardResult};
 use crate::search::plan::Kind;
 use crate::search::schema::Definition;
-use crate::search::{Budget, Progress, Shards};
+use crate::search::{Budget, Progress, Shards, evaluation};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandTable, Server};
 use crate::service::task::SearchContext;

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use russet_search::internal::evaluation::Plan;
-
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -12,6 +10,7 @@ use crate::cluster::slots::SlotSet;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Encoded};
+use crate::search::evaluation::Plan;
 use crate::search::plan::Kind;
 use crate::search::{Progress, Shards};
 use crate::server::Server;

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use russet_search::internal::{self as engine, Dump, WordChange, evaluation};
-
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Words};
 use crate::search::schema::Schema;
-use crate::search::{Budget, Progress};
+use crate::search::vocabulary::{Dump, WordChange};
+use crate::search::{Budget, Progress, evaluation};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandResult, Outcome, Server, ServerContext};
 
@@ -69,7 +68,7 @@ pub fn dump_dictionary(cx: &mut ServerContext<'_>) -> CommandResult {
 pub fn explain(cx: &mut ServerContext<'_>) -> Result<Vec<u8>, CommandError> {
     let schema = readable_schema(cx)?;
     let args = evaluation::with_defaults("ft.explain", &cx.argv[1..], cx.server.config.search_default_dialect as u8);
-    engine::explain(cx.server.keyspace.indexes.catalog(), &schema, &args[1..])
+    crate::search::explain::explain(cx.server.keyspace.indexes.catalog(), &schema, &args[1..])
 }
 
 impl WordEdit {

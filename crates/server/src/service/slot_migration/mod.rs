@@ -6,7 +6,7 @@ pub mod export;
 pub mod export_redis;
 pub mod import;
 pub mod import_redis;
-pub(crate) mod leftovers;
+pub mod leftovers;
 mod pause_probe;
 mod reclaim;
 pub mod tasks;

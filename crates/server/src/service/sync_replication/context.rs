@@ -1,13 +1,12 @@
 //! The subset of the server's state that synchronous replication uses.
 
-use russet_data::internal::Reserves;
-
 use crate::base::host::Host;
 use crate::base::rng::Rng;
 use crate::base::time::Now;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::persistence::Persistence;
+use crate::persistence::reserve::Reserves;
 use crate::replication::Replication;
 use crate::sentinel::Sentinel;
 use crate::server::sync_replication::SyncReplication;

@@ -6,10 +6,9 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use russet_data::internal::StateKind;
-
 use crate::base::disk::{self, reason};
 use crate::base::log;
+use crate::persistence::reserve::StateKind;
 use crate::persistence::state_file::StateFile;
 use crate::replication::sync_replication::Rule;
 use crate::replication::sync_replication::follower::Follower;

@@ -10,7 +10,7 @@ pub mod links;
 pub(super) mod message;
 pub(super) mod refusal;
 pub mod scheduler;
-pub(crate) mod shards;
+pub mod shards;
 pub(super) mod writes;
 
 pub use context::SearchContext;

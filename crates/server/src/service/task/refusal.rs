@@ -3,11 +3,10 @@
 //! Errors travel between nodes as text, and the nodes that matter here run older releases, whose texts cannot change.
 //! This module derives the kind of an error from that text, so that no task has to.
 
-use russet_search::internal::is_unsupported_feature;
-
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::resp::CommandError;
+use crate::search::error::is_unsupported_feature;
 use crate::server::peer;
 
 use super::message::Failure;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use russet_core::internal::read_series;
 use russet_timeseries::arguments::{Output, Selection, Shown};
 use russet_timeseries::{Aggregator, Error, LabelScan, Range, Rows, Sample, Series, check_empty_buckets};
 use serde::{Deserialize, Serialize};
@@ -16,6 +15,7 @@ use crate::server::Server;
 use crate::server::search::MigrationHold;
 use crate::service::task::access::Caller;
 use crate::service::task::message::Failure;
+use crate::types::timeseries::read_series;
 
 /// The work of one step, in the units of `Range::run`.
 pub const STEP_BUDGET: usize = 32 * 1024;

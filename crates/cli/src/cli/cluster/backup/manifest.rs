@@ -10,7 +10,6 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use russet_reactor::internal::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
@@ -21,6 +20,7 @@ use crate::cli::cluster::rdb_file;
 use crate::cli::output::PathContext;
 use crate::cli::text_file;
 use crate::cluster::slots::SlotSet;
+use crate::reactor::crypto::digest::{Context, SHA256};
 
 pub(crate) const NAME: &str = "manifest.json";
 /// Marks an unfinished backup, and is locked while the backup runs.

@@ -6,9 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use russet_core::internal::read_series;
-use russet_search::internal::Extension;
-
 use super::coarse_classes::{self, Excess};
 use super::target::{Layout, Policy};
 use crate::admin::capacity::coarse_excess_max;
@@ -18,10 +15,12 @@ use crate::cluster::slots::SlotSet;
 use crate::search::Budget;
 use crate::search::catalog::Catalog;
 use crate::search::index::Index;
+use crate::search::schema::extension::Extension;
 use crate::search::schema::{KeyType, Schema};
 use crate::storage::alloc::{self, good_size};
 use crate::storage::{EntryRef, OwnedEntry, Type};
 use crate::types::hash::{HashRef, next_field_expiry};
+use crate::types::timeseries::read_series;
 
 /// A key's share of the key table, whose segments are at least 63 % full.
 const TABLE_BYTES_PER_KEY: u64 = 14;

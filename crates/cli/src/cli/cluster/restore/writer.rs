@@ -7,8 +7,6 @@ use std::io::Write;
 use std::sync::Arc;
 
 use bytes::Buf;
-use russet_core::internal::{TEMPLATE_RESTORE, has_sorted_template};
-use russet_server::internal::RESTORE_CLIENT_NAME;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -24,7 +22,10 @@ use crate::cli::session::Session;
 use crate::persistence::rdb::encode::{self, Compression, Form};
 use crate::persistence::rdb::version_of;
 use crate::resp::client::write_request;
+use crate::resp::spelling::TEMPLATE_RESTORE;
+use crate::service::cluster::failback::RESTORE_CLIENT_NAME;
 use crate::storage::EntryRef;
+use crate::types::hash_template::has_sorted_template;
 
 const BATCH_BYTES: usize = 64 << 10;
 const OK: &[u8] = b"+OK\r\n";
@@ -248,7 +249,7 @@ pub(super) async fn announce_restore(session: &Session<'_>, master: &Node) -> Re
 
 /// Replaces `payload` with the value in the format of DUMP, but uncompressed, which saves CPU time on both ends.
 pub(super) fn encode_payload(payload: &mut Vec<u8>, entry: EntryRef<'_>) {
-    if let Some(blessed) = russet_data::internal::dump_with_blessing(entry) {
+    if let Some(blessed) = crate::persistence::rdb::redis_8_12::dump_with_blessing(entry) {
         *payload = blessed;
         return;
     }

@@ -17,12 +17,12 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use mio::{Poll, Waker};
-use russet_core::internal::shrink_slots;
 
 use super::MainLoop;
 use crate::base::account::Ledger;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
+use crate::base::table::shrink_slots;
 use crate::base::time::MonoTime;
 use crate::reactor::host::Clock;
 use crate::reactor::logging::emergency;

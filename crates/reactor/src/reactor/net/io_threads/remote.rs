@@ -1,7 +1,5 @@
 //! The main thread's side of a connection that an I/O thread serves.
 
-use russet_server::internal::transport_bytes;
-
 use super::IoThreads;
 use super::messages::{Address, Inbound, Instruction, Progress, Report};
 use crate::base::account::Account;
@@ -279,7 +277,7 @@ impl MainLoop {
         let Some(client) = self.node.server.clients.get_at(index) else { return };
         let ledger = self.node.server.keyspace.ledger();
         let charges = &mut self.io.threads[thread].next.charges;
-        charges.push(ledger.charge(Account::Connections, transport_bytes(client)));
+        charges.push(ledger.charge(Account::Connections, client.transport_bytes()));
         if awaits_argument {
             charges.push(ledger.charge(Account::ClientInput, client.usage.input));
         }

@@ -8,13 +8,13 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token, Waker};
-use russet_core::internal::{Table, shrink_slots};
 
 use super::activity::Activity;
 use super::messages::{Address, INBOUND_BATCHES, Inbound, Instruction, Message, Outbound, Progress, Report};
 use super::readable::{Backlog, Readable};
 use super::unsent::{Unsent, Written};
 use crate::base::hash::KeyHasher;
+use crate::base::table::{Table, shrink_slots};
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::net::SHUTDOWN_WRITES_MAX;
 use crate::reactor::net::connection::{Connection, ReadEnd};

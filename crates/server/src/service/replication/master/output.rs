@@ -2,12 +2,14 @@
 
 use std::io::{self, IoSlice};
 
-use russet_protocols::internal::compression::{SnapshotCompressor, Traffic, mark_frame, send_frames};
 use smallvec::SmallVec;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::replication::Replication;
+use crate::replication::compression::Traffic;
+use crate::replication::compression::sender::send_frames;
+use crate::replication::compression::snapshot::{SnapshotCompressor, mark_frame};
 use crate::replication::log::Log;
 use crate::replication::replicas::{Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::Sharing;

@@ -6,8 +6,6 @@
 use std::io;
 use std::path::Path;
 
-use russet_protocols::internal::compression::SnapshotCompressor;
-
 use crate::base::commit::ReplOffset;
 use crate::base::disk::reason;
 use crate::base::host::Host;
@@ -20,11 +18,11 @@ use crate::persistence::rdb::writer::{ByteSink, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
 use crate::replication::Replication;
+use crate::replication::compression::snapshot::SnapshotCompressor;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::server::{ClientId, Server};
-use crate::service::replication::DISCARD_OUTPUT;
-use crate::service::replication::{ReplicationContext, dual_channel, full_sync, older_replicas};
+use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext, dual_channel, full_sync, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
 use crate::service::{PersistenceContext, aof, snapshot, workers};

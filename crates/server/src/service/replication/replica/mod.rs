@@ -2,7 +2,7 @@
 //! machine (`replication::master_link`). Called by `commands`, `node` and the other services.
 
 mod ack;
-pub(crate) mod expire;
+pub mod expire;
 mod handshake;
 mod hold;
 mod link;
@@ -24,8 +24,8 @@ pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, disc
 pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
 pub(crate) use role::{aux_field, follow_configured, restore_history};
 pub use role::{drop_copy, follow, follow_moved, promote};
-pub use stream::{apply, has_more};
-pub(crate) use stream::{apply_held, awaits_disk, before_request};
+pub(crate) use stream::awaits_disk;
+pub use stream::{apply, apply_held, before_request, has_more};
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -3,7 +3,6 @@
 //! `Master::stream` holds the received commands. `Master::early` holds those that arrived during a dual-channel sync,
 //! and refills `stream` afterwards. A *unit* is a group of commands that is propagated atomically.
 
-use russet_protocols::internal::Feature;
 use smallvec::SmallVec;
 
 use crate::base::commit::ReplOffset;
@@ -11,6 +10,7 @@ use crate::base::link::LinkEnd;
 use crate::base::log;
 use crate::dispatch::{deliver, gates, statistics};
 use crate::keyspace::OnDue;
+use crate::replication::features::Feature;
 use crate::replication::log::Log;
 use crate::replication::master_link::Master;
 use crate::replication::stream::Stream;
@@ -79,7 +79,7 @@ pub fn apply(server: &mut Server) {
 }
 
 /// Calls `apply_held` if a client's next request, with the command `name`, may promote this replica.
-pub(crate) fn before_request(server: &mut Server, index: ClientIndex, name: &[u8]) {
+pub fn before_request(server: &mut Server, index: ClientIndex, name: &[u8]) {
     if hold::may_have_held(server) && hold::may_promote(server, index, name) {
         apply_held(server);
     }
@@ -88,7 +88,7 @@ pub(crate) fn before_request(server: &mut Server, index: ClientIndex, name: &[u8
 /// Executes all received commands, if they may have been held back. Call it before a promotion, which
 /// discards the stream, and never within a command.
 #[cold]
-pub(crate) fn apply_held(server: &mut Server) {
+pub fn apply_held(server: &mut Server) {
     if !hold::may_have_held(server) || server.scripting.parked.is_some() {
         return;
     }
