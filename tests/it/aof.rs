@@ -1094,10 +1094,10 @@ fn a_signal_during_the_first_rewrite_is_remembered() {
     assert_eq!(node.ask("CONFIG SET appendonly yes"), "OK");
     node.node.shut_down_by_signal(false);
     node.advance_ms(1000);
-    assert!(!node.node.server.is_over);
+    assert!(!node.node.server.shutdown.is_over);
     node.host.holds_jobs.set(false);
     (0..5).for_each(|_| node.advance_ms(100));
-    assert!(node.node.server.is_over);
+    assert!(node.node.server.shutdown.is_over);
     assert_eq!(found_on(node.host.disk.after_kill(), &[YES]).ask("GET a"), "1");
 }
 
@@ -1134,7 +1134,7 @@ fn a_shutdown_writes_the_first_aof_if_it_is_only_scheduled() {
         node.host.disk.fail_renames(false);
         stop(&mut node);
         node.advance_ms(200);
-        assert!(node.node.server.is_over);
+        assert!(node.node.server.shutdown.is_over);
         assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("GET a"), "new");
     }
 }
@@ -1146,7 +1146,7 @@ fn a_shutdown_that_cannot_write_the_first_aof_needs_nosave_or_force() {
         assert!(node.ask("SHUTDOWN").starts_with("(error) ERR Errors trying to SHUTDOWN"));
         assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:1"));
         node.ask(command);
-        assert!(node.node.server.is_over);
+        assert!(node.node.server.shutdown.is_over);
     }
 }
 

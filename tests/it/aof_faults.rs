@@ -178,7 +178,7 @@ impl Run {
         let written = value(&mut self.node);
         self.node.node.shut_down_by_signal(false);
         (0..5).for_each(|_| self.node.advance_ms(100));
-        assert!(self.node.node.server.is_over, "{:#?}", self.steps);
+        assert!(self.node.node.server.shutdown.is_over, "{:#?}", self.steps);
         written
     }
 

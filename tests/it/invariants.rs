@@ -14,7 +14,7 @@ fn a_node_of_the_tests_detects_an_outdated_flag() {
 #[test]
 fn without_the_switch_only_a_development_build_checks() {
     let mut node = TestNode::new(&[]);
-    node.node.server.ext_mut().checks_invariants = false;
+    node.node.server.debug.checks_invariants = false;
     assert_eq!(detects_an_outdated_flag(node), cfg!(debug_assertions));
 }
 

@@ -240,7 +240,7 @@ impl TestNode {
         if has_aof(&self.node) {
             self.end_turn();
         }
-        if !self.node.server.awaiting_nodes_conf.is_empty() {
+        if !self.node.server.waiters.awaiting_nodes_conf.is_empty() {
             self.node.begin_turn(self.now());
             self.end_turn();
         }
@@ -256,7 +256,7 @@ impl TestNode {
         assert!(self.node.sleep_us(self.now().mono) <= 10_000_000);
         let done = self.node.server.keyspace.garbage.counter();
         self.node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
-        if !self.node.server.awaiting_freed.is_empty() {
+        if !self.node.server.waiters.awaiting_freed.is_empty() {
             self.node.end_turn();
         }
         self.node.server.pending_writes.clear();

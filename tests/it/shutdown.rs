@@ -49,7 +49,7 @@ fn a_shutdown_during_loading_leaves_the_files_unchanged() {
         for end in ["SHUTDOWN", "SHUTDOWN SAVE", "SHUTDOWN NOSAVE", "SHUTDOWN NOW FORCE"] {
             let mut node = TestNode::start_loading(disk.clone(), &[SAVES, kind]);
             node.send("a", &request(end));
-            assert!(node.node.server.shutdown.is_some(), "{end}");
+            assert!(node.node.server.shutdown.requested.is_some(), "{end}");
             node.turn();
             assert!(files(&disk) == before, "{end} with {kind:?} changed a file");
         }
@@ -107,7 +107,7 @@ fn no_command_runs_after_the_final_save() {
         node.node.receive(second, &request("SET k 3"));
         node.node.receive(second, &request("RPUSH k2 3"));
         node.settle();
-        assert!(node.node.server.shutdown.is_some());
+        assert!(node.node.server.shutdown.requested.is_some());
         assert_eq!((node.read("a").as_deref(), node.read("a")), (Some("OK"), None));
         // New and waiting clients get no reply either.
         node.send("b", &request("GET k"));
@@ -158,14 +158,14 @@ fn a_read_only_script_does_not_prevent_a_shutdown() {
     node.send("r", &request("REPLCONF ACK 0"));
     assert_eq!(node.ask("SET k 1"), "OK");
     node.send("a", &request("SHUTDOWN NOSAVE"));
-    assert!(node.node.server.shutdown_wait.is_some(), "the replica has not acknowledged the write");
+    assert!(node.node.server.shutdown.wait.is_some(), "the replica has not acknowledged the write");
     node.host.tick_us.set(1000);
     node.send("b", &request("EVAL_RO 'while true do end' 0"));
     assert!(node.node.is_script_parked());
     node.advance_ms(1000);
-    assert!(node.node.server.shutdown.is_none());
+    assert!(node.node.server.shutdown.requested.is_none());
     node.advance_ms(2000);
-    assert!(node.node.server.shutdown.is_some());
+    assert!(node.node.server.shutdown.requested.is_some());
 }
 
 #[test]
@@ -204,8 +204,8 @@ fn shutdown_safe_is_refused_on_a_master_with_slots() {
     let mut node = TestNode::start_on(MemoryDisk::default(), &[("cluster-enabled", "yes")]);
     node.ask("CLUSTER ADDSLOTS 1");
     assert!(node.ask("SHUTDOWN SAFE NOSAVE").contains("Errors trying to SHUTDOWN"));
-    assert!(node.node.server.shutdown.is_none());
+    assert!(node.node.server.shutdown.requested.is_none());
     node.ask("CLUSTER DELSLOTS 1");
     node.send("a", &request("SHUTDOWN SAFE NOSAVE"));
-    assert!(node.node.server.shutdown.is_some());
+    assert!(node.node.server.shutdown.requested.is_some());
 }

@@ -161,7 +161,7 @@ fn the_commands_of_a_turn_share_one_eviction_budget() {
         answered += replies(&mut node, "a").len();
         before += slice;
     }
-    assert!(node.node.server.eviction.over_since.is_some());
+    assert!(node.node.server.memory.eviction.over_since.is_some());
     // An idle server keeps evicting until it is below the limit.
     let mut turns = 0;
     while node.node.sleep_us(node.now().mono) == 0 {

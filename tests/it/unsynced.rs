@@ -520,7 +520,7 @@ fn client_reply_off_suppresses_the_disk_error() {
 fn the_server_can_shut_down_while_the_disk_is_full() {
     let mut node = full();
     assert_eq!(ask(&mut node, "b", "SHUTDOWN NOSAVE"), None);
-    assert!(node.node.server.shutdown.is_some(), "it is on its way");
+    assert!(node.node.server.shutdown.requested.is_some(), "it is on its way");
     let mut again = TestNode::start_on(node.host.disk.after_crash(), &ALWAYS);
     assert_eq!(again.ask("GET k"), "before");
 }
@@ -636,7 +636,7 @@ fn the_event_loop_wakes_at_the_group_commit_deadline() {
     node.turn();
     assert_eq!((node.read("a").as_deref(), node.read("b")), (Some("OK"), None), "one waits for the next sync");
     let server = &node.node.server;
-    let until = server.persistence.aof.gathers_until(server.held.len()).expect("the sync waits for the other");
+    let until = server.persistence.aof.gathers_until(server.waiters.held.len()).expect("the sync waits for the other");
     // The turn has lasted until the moment at which the sync is due.
     assert_eq!(node.node.sleep_us(until), 0);
     assert_eq!(node.node.sleep_us(until.plus_us(1)), 0);

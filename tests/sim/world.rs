@@ -811,8 +811,8 @@ impl World {
         let is_always = node.server.config.appendfsync == russet_core::config::AppendFsync::Always;
         let works = persistence.running.is_some()
             || persistence.loading.is_some()
-            || node.server.sharing.is_some()
-            || !node.server.held.is_empty()
+            || node.server.replication_state.sharing.is_some()
+            || !node.server.waiters.held.is_empty()
                 && persistence.aof.unsynced
                 && persistence.aof.released < node.server.propagation.ended_epoch()
                 && is_always
@@ -843,7 +843,7 @@ impl World {
     }
 
     fn finish_turn(&mut self, index: usize, actions: Vec<Action>) {
-        let has_shut_down = self.node(index).is_some_and(|node| node.server.shutdown.is_some());
+        let has_shut_down = self.node(index).is_some_and(|node| node.server.shutdown.requested.is_some());
         for action in actions {
             self.execute(index, action);
         }

@@ -218,6 +218,6 @@ pub fn of_config(disk: MemoryDisk, config: Config, seed: u64, mono_us: u64) -> (
     let identity = Identity { run_id: format!("{seed:040x}"), started: MonoTime(mono_us), ..Identity::default() };
     let now = Now { mono: MonoTime(mono_us), unix_us: EPOCH_US + mono_us as i64 - 1_000_000 };
     let mut node = Node::new(config, seed, now, identity, Box::new(host.clone()));
-    node.server.ext_mut().checks_invariants = true;
+    node.server.debug.checks_invariants = true;
     (node, host)
 }

@@ -53,5 +53,5 @@ pub fn begin_slices(overrun: &mut Overrun) {
 
 #[inline]
 fn overrun_us(server: &Server) -> u64 {
-    server.ext().overrun.current_us
+    server.overrun.current_us
 }

@@ -185,7 +185,7 @@ fn a_stalled_replica_does_not_block_the_full_sync_of_others() {
     node.node.receive(index, &encode(&argv));
     node.settle();
     node.advance_ms(1000);
-    assert!(node.node.server.sharing.is_some());
+    assert!(node.node.server.replication_state.sharing.is_some());
     send(&mut node, "r", &["REPLCONF", "capa", "eof"]);
     send(&mut node, "r", &["PSYNC", "?", "-1"]);
     node.advance_ms(15_000);
@@ -214,7 +214,7 @@ fn a_master_sleeps_while_a_replica_does_not_read_its_snapshot() {
         server.clients.get_mut(id).expect("a client").pending_write = false;
     }
     node.node.work_on_files();
-    assert!(node.node.server.sharing.is_some() && node.node.server.pending_writes.is_empty());
+    assert!(node.node.server.replication_state.sharing.is_some() && node.node.server.pending_writes.is_empty());
 }
 
 #[test]
@@ -431,7 +431,7 @@ fn failover_and_shutdown_accept_an_ack_that_excludes_the_getack() {
         // It has all that was written. The first question may still be on its way to it, and the new master must have both.
         send(&mut node, "r", &["REPLCONF", "ACK", &written.to_string()]);
         node.settle();
-        let is_over = |node: &TestNode| node.node.server.is_replica() || node.node.server.shutdown.is_some();
+        let is_over = |node: &TestNode| node.node.server.is_replica() || node.node.server.shutdown.requested.is_some();
         assert!(!is_over(&node), "{command}");
         send(&mut node, "r", &["REPLCONF", "ACK", &(written + GETACK_BYTES).to_string()]);
         node.settle();

@@ -735,7 +735,7 @@ fn the_server_can_shut_down_while_a_script_is_busy() {
          (error) ERR No shutdown in progress.",
     );
     node.send("b", &request(&["SHUTDOWN", "NOSAVE"]));
-    assert!(node.node.server.shutdown.is_some());
+    assert!(node.node.server.shutdown.requested.is_some());
     // What the script has not ended with is not written.
     assert!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof").is_empty());
 }
@@ -751,7 +751,7 @@ fn a_rewrite_delayed_by_a_busy_script_does_not_prevent_a_shutdown() {
         "b> PING\n(error) BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
     );
     node.send("b", &request(&["SHUTDOWN", "NOSAVE"]));
-    assert!(node.node.server.shutdown.is_some());
+    assert!(node.node.server.shutdown.requested.is_some());
 }
 
 #[test]
@@ -812,7 +812,7 @@ fn a_shutdown_discards_the_writes_of_a_busy_script() {
         node.send("a", &request(&["EVAL", script, "0"]));
         assert!(node.node.is_script_parked());
         node.send("b", &request(&["SHUTDOWN", "NOSAVE"]));
-        assert!(node.node.server.shutdown.is_some(), "the server ends");
+        assert!(node.node.server.shutdown.requested.is_some(), "the server ends");
         let mut again = TestNode::start_on(node.host.disk.after_kill(), &lines);
         run(&mut again, "> GET before\n1\n> EXISTS a\n(int) 0\n> SELECT 1\nOK\n> EXISTS b\n(int) 0");
     }

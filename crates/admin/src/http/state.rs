@@ -94,7 +94,7 @@ impl State {
             policy: Policy::of(server),
             tls,
             users,
-            audit_log: server.ext().audit_log.clone(),
+            audit_log: server.audit_log.clone(),
             commands: previous.map_or_else(|| Arc::new(server.acl.catalog.clone()), |old| old.commands.clone()),
             timeline: Timeline::advance(previous.map(|state| &state.timeline), server, &members[0].address),
             members,
@@ -180,7 +180,7 @@ impl Member {
 fn unready_cause(server: &Server) -> Option<&'static str> {
     let cluster = server.cluster.as_deref();
     let sync_state = server.sync_replication.as_ref().map(|sync| sync.status.state);
-    Some(if server.is_over || server.shutdown_asap.is_some() || server.shutdown_wait.is_some() {
+    Some(if server.shutdown.is_over || server.shutdown.signaled.is_some() || server.shutdown.wait.is_some() {
         "shutting down"
     } else if server.persistence.loading.is_some() {
         "loading data"

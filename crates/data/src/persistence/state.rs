@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::base::time::{MonoTime, Now};
+use crate::base::time::{MonoTime, Now, UnixMillis};
 use crate::config::SavePoints;
 use crate::keyspace::load::OnExisting;
 use crate::keyspace::{AccessPolicy, Aside, DbIndex};
@@ -14,6 +14,7 @@ use super::claims::Claims;
 use super::last_run::{LastRun, Record, Run, RunFiles};
 use super::load::Loading;
 use super::pace::Pace;
+use super::reserve::Reserves;
 use super::snapshot::Snapshot;
 
 /// Seconds after a failed save before a save point tries again.
@@ -176,6 +177,14 @@ pub struct Persistence {
     pub saves_begun: u64,
     /// The temporary file of the last save, if that is running or was cancelled.
     pub temp_file: Option<PathBuf>,
+    /// The disk space that is reserved for the state files, and the results of their last writes.
+    pub reserves: Reserves,
+    /// When this server last finished loading a dataset.
+    pub loaded_at: UnixMillis,
+    /// When a failed write of the `last_run` record may next be repeated.
+    pub last_run_retry_at: MonoTime,
+    /// When the AOF was last written although an fsync was running. The next write is postponed again.
+    pub aof_write_forced_at: MonoTime,
 }
 
 impl Persistence {
@@ -184,6 +193,10 @@ impl Persistence {
         Persistence {
             pace: Pace::new(),
             has_started: false,
+            reserves: Reserves::default(),
+            loaded_at: UnixMillis::default(),
+            last_run_retry_at: MonoTime::default(),
+            aof_write_forced_at: MonoTime::default(),
             last_run: LastRun::default(),
             previous_record: None,
             recorded_run: None,

@@ -32,7 +32,7 @@ impl Node {
         let seed = server.rng.next_u64();
         let name = server.config.cluster_config_file.display().into_owned();
         let mut conf = NodesConf::open(&mut *server.host, &name, process_id)?;
-        conf.file.reserve_space(&server.ext().reserves, StateKind::NodesConf);
+        conf.file.reserve_space(&server.persistence.reserves, StateKind::NodesConf);
         let mut cluster = match server.host.read_file(Path::new(&name)) {
             // A file that was created but never written counts as missing.
             Ok(text) if !text.is_empty() => {
@@ -204,7 +204,8 @@ impl Node {
         let deletes = |command| self.server.commands.entry(command).full_name.starts_with("cluster|delslots");
         let client = self.server.clients.at(index).filter(|client| adds && client.last_command.is_some_and(deletes));
         let Some(id) = client.map(|client| client.id) else { return false };
-        let is_waiting = self.server.awaiting_nodes_conf.pop_back_if(|waiting| *waiting == (None, id)).is_some();
+        let is_waiting =
+            self.server.waiters.awaiting_nodes_conf.pop_back_if(|waiting| *waiting == (None, id)).is_some();
         if is_waiting {
             wake::wake_nodes_saved(&mut self.server, id, None);
         }
@@ -214,14 +215,14 @@ impl Node {
     /// Replies to the clients that wait for their cluster changes to be written to nodes.conf.
     fn reply_to_saved_changes(&mut self) {
         let Some(NodesConf { file, .. }) = &self.nodes_conf else { return };
-        let awaiting = &mut self.server.awaiting_nodes_conf;
+        let awaiting = &mut self.server.waiters.awaiting_nodes_conf;
         for (number, _) in awaiting.iter_mut() {
             *number = number.or(Some(file.ordered()));
         }
-        while let Some(&(Some(number), id)) = self.server.awaiting_nodes_conf.front()
+        while let Some(&(Some(number), id)) = self.server.waiters.awaiting_nodes_conf.front()
             && let Some(is_written) = file.is_written(number)
         {
-            self.server.awaiting_nodes_conf.pop_front();
+            self.server.waiters.awaiting_nodes_conf.pop_front();
             let error = "ERR The change can't be written to nodes.conf, and is lost if this node ends. See the log";
             wake::wake_nodes_saved(&mut self.server, id, (!is_written).then_some(error));
         }

@@ -87,7 +87,7 @@ impl Node {
         // A client that has been unblocked after waiting for the disk resumes in the next turn.
         let has_more = server.overload.users.has_runnable()
             || !server.pending_writes.is_empty()
-            || !server.unblocked.is_empty()
+            || !server.waiters.unblocked.is_empty()
             || uploads::may_admit(server);
         if has_more || self.is_script_parked() || replica::has_more(server) || server.sliced_replies.runnable() > 0 {
             return 0;
@@ -140,7 +140,12 @@ impl Node {
         if export::wants_slice(server) {
             return 0;
         }
-        if snapshot::wants_slice(&server.persistence, &server.keyspace, &server.sharing, &server.memory) {
+        if snapshot::wants_slice(
+            &server.persistence,
+            &server.keyspace,
+            &server.replication_state.sharing,
+            &server.memory,
+        ) {
             if !snapshot::is_held_back(server) {
                 return 0;
             }
@@ -148,15 +153,15 @@ impl Node {
         }
         // Compare with the time at which the turn began, because that time decided whether an fsync was due. The fsync
         // may have become due since then.
-        let gathers_until = server.persistence.aof.gathers_until(server.held.len());
+        let gathers_until = server.persistence.aof.gathers_until(server.waiters.held.len());
         if let Some(until) = gathers_until.filter(|&until| until > server.now.mono) {
             let left = until.since(now);
             wait = wait.min(if left < SLEEP_US_MIN { 0 } else { left });
         }
-        if !server.awaiting_freed.is_empty() || server.memory.delays_writers() {
+        if !server.waiters.awaiting_freed.is_empty() || server.memory.delays_writers() {
             wait = wait.min(MEMORY_POLL_US);
         }
-        if server.eviction.left_over > 0 {
+        if server.memory.eviction.left_over > 0 {
             // Another thread may be freeing enough memory already.
             wait = wait.min(if server.keyspace.garbage.pending() > 0 { MEMORY_POLL_US } else { 0 });
         }
@@ -183,7 +188,7 @@ impl Node {
             let (keys, has_all_keys) = server.keyspace.active_expire_step(EXPIRE_SLICE_KEYS);
             let fields = server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS);
             let is_finished = has_all_keys && fields < EXPIRE_SLICE_KEYS;
-            let stats = &mut server.ext_mut().stats;
+            let stats = &mut server.stats;
             stats.expired_keys_active += keys as u64;
             stats.expired_subkeys_active += fields as u64;
             settle(server);
@@ -222,7 +227,7 @@ impl Node {
 
     /// Continues the eviction that commands left unfinished above `maxmemory`.
     pub(super) fn continue_eviction(&mut self) {
-        if self.server.eviction.left_over > 0 {
+        if self.server.memory.eviction.left_over > 0 {
             memory::make_room(&mut self.server);
             settle(&mut self.server);
         }
@@ -231,7 +236,7 @@ impl Node {
     /// Does the periodic work that is due `hz` times a second.
     pub fn cron(&mut self) {
         let now = self.server.now;
-        if self.is_script_parked() || self.server.is_over {
+        if self.is_script_parked() || self.server.shutdown.is_over {
             return;
         }
         memory::defragment(&mut self.server);
@@ -245,16 +250,17 @@ impl Node {
             crate::service::progress::log_progress(&self.server, last);
         }
         let server = &mut self.server;
-        if cfg!(debug_assertions) || server.ext().checks_invariants {
+        if cfg!(debug_assertions) || server.debug.checks_invariants {
             server.check_invariants();
         }
         if server.debug.pause_cron {
             return;
         }
-        if let Some(request) = server.shutdown_asap.filter(|request| !shutdown::awaits_first_aof(server, *request)) {
-            server.shutdown_asap = None;
+        if let Some(request) = server.shutdown.signaled.filter(|request| !shutdown::awaits_first_aof(server, *request))
+        {
+            server.shutdown.signaled = None;
             shutdown::begin(server, request, None);
-            if server.is_over {
+            if server.shutdown.is_over {
                 return;
             }
         }
@@ -270,8 +276,8 @@ impl Node {
         }
         let input = stats.total_net_repl_input_bytes;
         let output = stats.total_net_repl_output_bytes;
-        server.ext_mut().stats.repl_input_rate.sample(input, now.mono);
-        server.ext_mut().stats.repl_output_rate.sample(output, now.mono);
+        server.stats.repl_input_rate.sample(input, now.mono);
+        server.stats.repl_output_rate.sample(output, now.mono);
         let used = server.used_memory();
         server.note_used_memory(used);
         crate::service::memory::cron(server);
@@ -339,7 +345,7 @@ impl Node {
             let Some(index) = server.clients.next_index_after(self.cron.last_client) else { return };
             self.cron.last_client = index;
             crate::dispatch::deliver::check_output_limit(server, index);
-            memory::count_client(&mut server.clients, &mut server.client_memory, index);
+            memory::count_client(&mut server.clients, &mut server.memory.client_memory, index);
             backpressure::note_output_sent(server, index);
             let Some(client) = server.clients.at(index) else { continue };
             client.holds.shrink_if_sparse();

@@ -70,7 +70,7 @@ impl Node {
         transaction::discard(server, index);
         crate::service::memory::uploads::end(server, index);
         tracking::leave(server, id);
-        memory::forget_memory(&mut server.clients, &mut server.client_memory, id);
+        memory::forget_memory(&mut server.clients, &mut server.memory.client_memory, id);
         let event = master::forget(&mut ReplicationContext::of(server), id);
         commit::route(server, event);
         import::client_gone(server, id);
@@ -184,7 +184,7 @@ impl Node {
         } else {
             flags.has(
                 ClientFlags::SCRIPT.or(ClientFlags::OUTPUT_PAUSED).or(ClientFlags::INPUT_LEFT).or(ClientFlags::QUEUED),
-            ) || client.partial.is_some() && server.unblocked.contains(&client.id)
+            ) || client.partial.is_some() && server.waiters.unblocked.contains(&client.id)
         }
     }
 }

@@ -137,7 +137,6 @@ impl Node {
             migrations: Default::default(),
             slot_moves: Default::default(),
             limits_writes: false,
-            sharing: None,
             metrics: Metrics::new(seed),
             waiters: Default::default(),
             persistence: Persistence::new(now),
@@ -145,7 +144,6 @@ impl Node {
             monitors: Vec::new(),
             pause: Pause::default(),
             overload: Default::default(),
-            eviction: Eviction::default(),
             memory: Default::default(),
             debug: DebugSwitches::default(),
             identity,
@@ -156,20 +154,16 @@ impl Node {
             clock_us: now.mono.0,
             actions: Vec::new(),
             pending_writes: Vec::new(),
-            unblocked: Vec::new(),
-            awaiting_freed: Default::default(),
             long_works: Default::default(),
             search: Default::default(),
             sliced_replies: Default::default(),
-            awaiting_nodes_conf: Default::default(),
-            held: Vec::new(),
-            pooled_bytes: 0,
-            shutdown: None,
-            shutdown_asap: None,
-            shutdown_wait: None,
-            is_over: false,
-            startup_memory: 0,
-            client_memory: 0,
+            replication_state: Default::default(),
+            config_origin: Default::default(),
+            shutdown: Default::default(),
+            overrun: Default::default(),
+            disk_stall: Default::default(),
+            command_replies: Default::default(),
+            audit_log: None,
             config,
         };
         server.keyspace.now = now.unix();
@@ -177,7 +171,7 @@ impl Node {
         server.keyspace.system_memory = server.host.process_facts().total_memory;
         server.memory.host_limit = server.host.memory_limit();
         server.replication.replid = server.rng.hex_digits(40);
-        server.startup_memory = server.used_memory();
+        server.memory.startup_memory = server.used_memory();
         apply_config(&mut server);
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);
@@ -220,7 +214,7 @@ impl Node {
         if connection.is_unix {
             flags = flags.or(ClientFlags::UNIX_SOCKET);
         }
-        if server.is_over {
+        if server.shutdown.is_over {
             flags = flags.or(ClientFlags::CLOSING);
         }
         if connection.is_handshaking {
@@ -292,8 +286,8 @@ impl Node {
         self.scheduler.deadline_us = now.mono.0 + self.reading_budget_us();
         self.server.keyspace.now = now.unix();
         self.server.clock_us = now.mono.0;
-        self.server.eviction.spent_us = 0;
-        self.server.eviction.safe_below = self.server.memory.certainly_safe_bytes();
+        self.server.memory.eviction.spent_us = 0;
+        self.server.memory.eviction.safe_below = self.server.memory.certainly_safe_bytes();
         self.server.stats.eventloop_cycles += 1;
         self.commands_before_turn = self.server.stats.total_commands_processed;
     }
@@ -305,7 +299,7 @@ impl Node {
 
     /// As `end_turn`. After each phase that had work, calls `ended` with the phase's name in `INFO stalls`.
     fn end_turn_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
-        if self.server.is_over {
+        if self.server.shutdown.is_over {
             return;
         }
         self.update_disk_stall();
@@ -343,7 +337,7 @@ impl Node {
             self.expire_due();
             ended("expire-cycle");
         }
-        if self.server.keyspace.is_renewing_access() || self.server.eviction.left_over > 0 {
+        if self.server.keyspace.is_renewing_access() || self.server.memory.eviction.left_over > 0 {
             self.renew_access();
             self.continue_eviction();
             ended("eviction-cycle");
@@ -361,11 +355,11 @@ impl Node {
             ended("memory");
         }
         self.end_pause();
-        if !self.server.unblocked.is_empty() {
+        if !self.server.waiters.unblocked.is_empty() {
             let deadline_us = self.server.host.mono_us() + time_share::TURN_US;
             self.resume_unblocked();
             let end_us = self.server.clock_us;
-            time_share::note_commands(&mut self.server.ext_mut().overrun, end_us, deadline_us);
+            time_share::note_commands(&mut self.server.overrun, end_us, deadline_us);
             ended("command");
         }
         migrate::end_rest(&mut self.server);
@@ -375,7 +369,7 @@ impl Node {
         let commands = stats.total_commands_processed.saturating_sub(self.commands_before_turn);
         stats.eventloop_cmd_per_cycle_max = stats.eventloop_cmd_per_cycle_max.max(commands);
         if self.batch.turn_slices > 0 {
-            let stats = &mut self.server.ext_mut().stats;
+            let stats = &mut self.server.stats;
             stats.input_turns += 1;
             stats.input_slices += std::mem::take(&mut self.batch.turn_slices);
             stats.input_requests += std::mem::take(&mut self.batch.turn_requests);
@@ -410,7 +404,7 @@ impl Node {
     fn resume_script(&mut self) {
         match script::resume(&mut self.server) {
             Some((id, true)) => self.disconnect(id),
-            Some((id, false)) => self.server.unblocked.push(id),
+            Some((id, false)) => self.server.waiters.unblocked.push(id),
             None => {}
         }
     }
@@ -419,7 +413,7 @@ impl Node {
     fn resume_unblocked(&mut self) {
         // These clients may wake others in turn, so this repeats until no client is left, with a bound per turn.
         for _ in 0..1000 {
-            let ids = std::mem::take(&mut self.server.unblocked);
+            let ids = std::mem::take(&mut self.server.waiters.unblocked);
             if ids.is_empty() {
                 break;
             }
@@ -438,7 +432,7 @@ impl Node {
 
     /// Like `write_append_only_file`, and reports phases as `end_turn_timed` does.
     fn propagate_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
-        if !self.is_script_parked() && !self.server.is_over {
+        if !self.is_script_parked() && !self.server.shutdown.is_over {
             commit::write_turn(&mut self.server);
             if self.server.persistence.aof.writer.is_some() {
                 ended("aof-write");
@@ -454,7 +448,7 @@ impl Node {
     /// need no fsync were sent.
     pub fn wait_for_quick_sync(&mut self) {
         // While a script is parked, its writes are not in the append-only file yet.
-        if !self.server.held.is_empty() && !self.is_script_parked() && !self.server.is_over {
+        if !self.server.waiters.held.is_empty() && !self.is_script_parked() && !self.server.shutdown.is_over {
             commit::wait_for_quick_sync(&mut self.server);
         }
     }
@@ -470,7 +464,7 @@ impl Node {
 
     /// Called after the replies of a turn were sent: continues loading or writing a snapshot for a slice of time.
     pub fn work_on_files(&mut self) {
-        if self.server.is_over {
+        if self.server.shutdown.is_over {
             return;
         }
         let turn_us = self.server.host.mono_us().saturating_sub(self.turn_start_us);
@@ -507,7 +501,7 @@ impl Node {
         if shutdown::awaits_first_aof(&self.server, request) {
             log::warning("Writing initial AOF; shutting down when it is complete.");
         }
-        self.server.shutdown_asap = Some(request);
+        self.server.shutdown.signaled = Some(request);
     }
 
     /// Resumes clients when a pause expires. Clients that must wait for another reason are paused again.

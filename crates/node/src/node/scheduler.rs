@@ -90,7 +90,7 @@ impl Node {
             self.sample_delay();
         }
         let end_us = self.server.clock_us;
-        let overrun = &mut self.server.ext_mut().overrun;
+        let overrun = &mut self.server.overrun;
         time_share::note_commands(overrun, end_us, self.turn_start_us + budget_us);
         time_share::begin_slices(overrun);
     }

@@ -86,7 +86,7 @@ impl Turn {
             Step::Write => (TurnStep::Write, Step::Act),
             Step::Act => (TurnStep::Act, Step::EndWrite),
             Step::EndWrite => (TurnStep::Ended("write"), Step::AwaitFsync),
-            Step::AwaitFsync if !node.server.held.is_empty() => {
+            Step::AwaitFsync if !node.server.waiters.held.is_empty() => {
                 node.wait_for_quick_sync();
                 (TurnStep::Ended("aof-fsync-always"), Step::WriteReleased)
             }

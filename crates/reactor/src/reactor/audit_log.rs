@@ -84,14 +84,14 @@ pub(super) fn open(config: &Config) -> Result<Option<Destination>, String> {
 pub(super) fn start(server: &mut Server, destination: Destination) -> io::Result<()> {
     let log = Arc::new(AuditLog::new(server.keyspace.ledger()));
     log.push(server.now.unix(), &Record::of_process("start"));
-    server.ext_mut().audit_log = Some(log.clone());
+    server.audit_log = Some(log.clone());
     let batch = Vec::with_capacity(BATCH_BYTES_MAX);
     threads::spawn("audit-log", move || write_forever(&log, destination, batch))
 }
 
 /// Records the end of the process, and waits briefly for the writer.
 pub(super) fn finish(server: &Server) {
-    let Some(log) = &server.ext().audit_log else { return };
+    let Some(log) = &server.audit_log else { return };
     log.push(server.now.unix(), &Record::of_process("stop"));
     let began = Instant::now();
     while log.status().pending_bytes > 0 {

@@ -245,10 +245,10 @@ fn start(
     let seed = u128::from_le_bytes(seed);
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);
     node.reseed((seed >> 64) as u64);
-    node.server.ext_mut().command_line_directives = directive_names(&line.options);
-    node.server.ext_mut().included_directives = overridden.join(",");
-    node.server.ext_mut().checks_invariants = std::env::var("RUSSET_CHECK_INVARIANTS").is_ok_and(|value| value == "1");
-    if node.server.ext().checks_invariants {
+    node.server.config_origin.command_line_directives = directive_names(&line.options);
+    node.server.config_origin.included_directives = overridden.join(",");
+    node.server.debug.checks_invariants = std::env::var("RUSSET_CHECK_INVARIANTS").is_ok_and(|value| value == "1");
+    if node.server.debug.checks_invariants {
         log::notice("RUSSET_CHECK_INVARIANTS is set: the server checks its state, and aborts if it is inconsistent");
     }
     set_up_node(&mut node, role, &loaded, acl)?;

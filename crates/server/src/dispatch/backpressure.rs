@@ -41,7 +41,7 @@ pub fn note_output_sent(server: &mut Server, index: ClientIndex) {
     let id = client.id;
     if !must_pause(server, index) {
         server.clients.resume_output(index);
-        server.unblocked.push(id);
+        server.waiters.unblocked.push(id);
     }
 }
 

@@ -68,7 +68,7 @@ pub fn run(server: &mut Server) {
     state.due_at = if has_more { Some(now) } else { must_poll.then(|| now.plus_us(POLL_US)) };
     // Compression has changed the memory accounts, so reset `safe_below` to make the next eviction check sum them
     // again.
-    server.eviction.safe_below = server.memory.certainly_safe_bytes();
+    server.memory.eviction.safe_below = server.memory.certainly_safe_bytes();
 }
 
 /// Throttles the replication stream, an AOF load or a slot import to the rate of compression, so that the data needs no

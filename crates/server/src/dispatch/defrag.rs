@@ -37,7 +37,7 @@ pub fn defragment(server: &mut Server) {
             return;
         }
         let stats = alloc::allocator_stats();
-        let progress = &mut server.ext_mut().defrag_progress;
+        let progress = &mut server.memory.defrag_progress;
         progress.handle_measurement(wasted_bytes(&stats));
         if progress.is_resting(MonoTime(now)) {
             return;
@@ -90,7 +90,7 @@ fn run_defrag_slice(server: &mut Server) -> bool {
         let is_pass_complete = server.keyspace.move_entries(DEFRAG_STEPS);
         let spent_us = server.host.mono_us() - start_us;
         if is_pass_complete || spent_us >= slice_us {
-            server.ext_mut().defrag_progress.handle_slice(spent_us);
+            server.memory.defrag_progress.handle_slice(spent_us);
             schedule_defrag_slice(server, spent_us);
             return is_pass_complete;
         }
@@ -127,7 +127,7 @@ fn end_defrag_pass(server: &mut Server) {
     let is_fruitless = moved <= visited / FRUITLESS_DIVISOR;
     let stats = alloc::allocator_stats();
     let is_enabled = server.config.activedefrag;
-    let progress = &mut server.ext_mut().defrag_progress;
+    let progress = &mut server.memory.defrag_progress;
     // A pass that was aborted or had no keys does not show whether a later one can free memory.
     if is_enabled && has_keys {
         progress.handle_pass(MonoTime(now), wasted_bytes(&stats), is_fruitless);
@@ -144,7 +144,7 @@ fn end_defrag_pass(server: &mut Server) {
 
 fn schedule_check(server: &mut Server) {
     let intake_bytes = server.intake_bytes();
-    let interval_us = server.ext_mut().defrag_progress.next_check_us(intake_bytes);
+    let interval_us = server.memory.defrag_progress.next_check_us(intake_bytes);
     server.keyspace.defrag.look_at_us = server.now.mono.0 + interval_us;
 }
 

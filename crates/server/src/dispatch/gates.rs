@@ -190,7 +190,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     // Nothing is evicted while a script is parked, because the script, or the transaction around it, may already have
     // read the keys that would be evicted.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
-        server.eviction.is_exhausted = !memory::is_within_limit(&server.eviction) && {
+        server.memory.eviction.is_exhausted = !memory::is_within_limit(&server.memory.eviction) && {
             // Recount the client's output first, so that the memory of its earlier replies is not mistaken for data.
             server.clients.recount_output(index);
             let may_add_data = || is_of_kind(server, index, id, argv, Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
@@ -200,7 +200,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         let is_denied = || {
             is_of_kind(server, index, id, argv, Flags::DENYOOM) || growth::endangers_process(server, info.name, argv)
         };
-        if server.eviction.is_exhausted && is_denied() {
+        if server.memory.eviction.is_exhausted && is_denied() {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }
     }

@@ -85,7 +85,7 @@ pub(crate) fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
 /// evicted during loading, because a later command in the file could recreate the key.
 pub fn make_room(server: &mut Server) -> Room {
     let request_bytes = 0;
-    if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, request_bytes) }
+    if is_within_limit(&server.memory.eviction) { Room::Enough } else { evict(server, request_bytes) }
 }
 
 /// The bytes of a client's request that count as data before it is admitted. None if the request alone exceeds the
@@ -150,7 +150,7 @@ pub(super) fn admits_all(server: &Server) -> bool {
     if !server.memory.is_gated {
         return true;
     }
-    is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
+    is_within_limit(&server.memory.eviction) && !server.memory.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
 /// Like `make_room`, but also frees memory for a pending request. The argument `request_bytes` is the result of the
@@ -188,7 +188,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let is_paused = server.pause.until.is_some() && server.pause.at(server.now.mono).until.is_some();
     if is_paused && policy.is_some() && !server.memory.pressure.is_capped() {
         server.memory.forgive_excess();
-        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
+        note_left_over(&mut server.stats, &mut server.memory.eviction, server.now.mono, NO_EXCESS);
         return Room::Coming;
     }
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
@@ -198,7 +198,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let start_us = server.host.mono_us();
     // The keys of the last write are spared if it added much. If it was huge, however, evicting the new
     // value may be cheaper than evicting the others.
-    let added_bytes = used.bytes.saturating_sub(limit.max(server.eviction.left_over));
+    let added_bytes = used.bytes.saturating_sub(limit.max(server.memory.eviction.left_over));
     if added_bytes >= SPARED_BYTES_MIN && added_bytes <= limit / HUGE_REQUEST_DIVISOR {
         server.keyspace.spare_last_writes();
     }
@@ -208,8 +208,8 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         request_bytes,
         slice_us,
         start_us,
-        earlier_us: server.eviction.spent_us,
-        left_over: server.eviction.left_over,
+        earlier_us: server.memory.eviction.spent_us,
+        left_over: server.memory.eviction.left_over,
         used,
         evicted_count: 0,
         has_compressed: false,
@@ -225,9 +225,9 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     if !continues_later {
         server.keyspace.end_sparing();
     }
-    server.eviction.spent_us += server.host.mono_us() - start_us;
+    server.memory.eviction.spent_us += server.host.mono_us() - start_us;
     let left_over = if continues_later { run.used.bytes } else { NO_EXCESS };
-    note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, left_over);
+    note_left_over(&mut server.stats, &mut server.memory.eviction, server.now.mono, left_over);
     note_debt(&mut server.memory, &run);
     room
 }
@@ -236,7 +236,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
 fn end_eviction(server: &mut Server) {
     // The recently written keys need no more protection from eviction.
     server.keyspace.end_sparing();
-    note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, NO_EXCESS);
+    note_left_over(&mut server.stats, &mut server.memory.eviction, server.now.mono, NO_EXCESS);
 }
 
 /// Makes writers wait if a run lacked the time to evict what they have added. Waiting would gain nothing if the run has
@@ -310,7 +310,7 @@ impl EvictionRun {
             super::deliver::after_command(server);
             self.evicted_count += 1;
             // If the first eviction was enough, the quick check saves summing the accounts again.
-            if self.evicted_count == 1 && is_within_limit(&server.eviction) {
+            if self.evicted_count == 1 && is_within_limit(&server.memory.eviction) {
                 self.used.bytes = self.limit;
                 break;
             }
@@ -442,7 +442,7 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
         if unfinished > displacing && counts_in_advance(server, unfinished) { unfinished } else { displacing };
     // `safe_below` is compared with the allocator's total, so it adds the working memory that evicts nothing.
     let exempt_bytes = usage.working - counted_max;
-    server.eviction.safe_below = server.memory.certainly_safe_bytes().saturating_add(exempt_bytes);
+    server.memory.eviction.safe_below = server.memory.certainly_safe_bytes().saturating_add(exempt_bytes);
     server.keyspace.working_memory = usage.working;
     // A request that was freed since its client was counted is in neither the allocator's total nor this result.
     let data = if request_bytes == 0 {
@@ -487,7 +487,7 @@ pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
 /// Was memory exhausted when the current request began? The result stays fixed while the request executes, so a
 /// transaction or script neither loses keys to eviction nor fails with OOM halfway through.
 pub fn is_exhausted(server: &Server) -> bool {
-    server.memory.data_limit > 0 && server.eviction.is_exhausted
+    server.memory.data_limit > 0 && server.memory.eviction.is_exhausted
 }
 
 /// Would queuing another command endanger the process, because the client's queue is full and must be copied to a larger
@@ -523,16 +523,16 @@ pub fn evict_clients(server: &mut Server) {
     }
     // Clients that sent no request in this turn may still have received messages.
     for index in 0..server.pending_writes.len() {
-        count_client(&mut server.clients, &mut server.client_memory, server.pending_writes[index]);
+        count_client(&mut server.clients, &mut server.memory.client_memory, server.pending_writes[index]);
     }
-    if server.client_memory <= limit {
+    if server.memory.client_memory <= limit {
         return;
     }
     // Clients with CLIENT NO-EVICT and the links of other servers (`PEER`) are exempt.
     let exempt = ClientFlags::NO_EVICT.or(ClientFlags::PEER);
     let evictable = server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(exempt));
     let holders = evictable.map(|client| Holder { bytes: client.counted_memory, id: client.id }).collect();
-    closing::close_largest(server, holders, server.client_memory - limit, Shortage::ClientsLimit);
+    closing::close_largest(server, holders, server.memory.client_memory - limit, Shortage::ClientsLimit);
 }
 
 /// Brings the sum of client memory up to date with one client. Also recomputes the client's working memory, so it must
@@ -552,10 +552,10 @@ pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: Cli
 /// Recounts a client after its input. If its growth takes the total above `maxmemory-clients`, clients are evicted
 /// immediately, so that later commands of the same turn no longer see them.
 pub fn count_sender(server: &mut Server, index: ClientIndex) {
-    let before = server.client_memory;
-    count_client(&mut server.clients, &mut server.client_memory, index);
+    let before = server.memory.client_memory;
+    count_client(&mut server.clients, &mut server.memory.client_memory, index);
     let limit = server.config.maxmemory_clients.bytes(server.config.maxmemory) as usize;
-    if server.client_memory > before && limit > 0 && server.client_memory > limit {
+    if server.memory.client_memory > before && limit > 0 && server.memory.client_memory > limit {
         evict_clients(server);
     }
 }
@@ -573,6 +573,6 @@ pub fn cache_limit(server: &Server) -> Limit {
     Limit {
         eviction: if is_spared(server) { None } else { eviction_policy(server) },
         limit_bytes: server.config.maxmemory as usize,
-        fixed_bytes: server.startup_memory,
+        fixed_bytes: server.memory.startup_memory,
     }
 }

@@ -168,7 +168,7 @@ fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
 
 #[inline(never)]
 pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
-    let has_audit_log = server.ext().audit_log.is_some();
+    let has_audit_log = server.audit_log.is_some();
     let records = if has_audit_log { audit::forwarded_records(server, index, id, argv) } else { Vec::new() };
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };

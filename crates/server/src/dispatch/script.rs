@@ -66,7 +66,7 @@ pub(super) fn run(
         // The script must receive the replies of its commands, regardless of the CLIENT REPLY mode.
         ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP).or(ClientFlags::REPLY_SKIP_NEXT),
     );
-    server.metrics.ext.script_users.select(&mut engine, &client.user, &server.scripting.random);
+    server.scripting.users.select(&mut engine, &client.user, &server.scripting.random);
     let client = client.id;
     let first_key = if server.cluster.is_some() { request.run.keys.iter().next() } else { None };
     let slot = first_key.map(|key| server.keyspace.slot_in(before.db, key));
@@ -212,7 +212,7 @@ fn append_reply_part(server: &mut Server, client: &mut ClientBefore, part: Vec<u
     if client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
         return;
     }
-    server.ext_mut().script_reply_start.get_or_insert(client.out.mark());
+    server.scripting.reply_start.get_or_insert(client.out.mark());
     client.out.push_buffer(part);
 }
 
@@ -243,7 +243,7 @@ fn should_yield(host: &dyn Host, config: &Config, running: &mut Running, slice_s
 fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -> (bool, bool) {
     let Running { request, engine, client: id, before, is_orphan, .. } = running;
     *server.scripting.engine(request.kind) = Some(engine);
-    let reply_start = server.ext_mut().script_reply_start.take();
+    let reply_start = server.scripting.reply_start.take();
     let Some(client) = server.clients.at(index).filter(|client| client.id == id) else { return (true, true) };
     client.db = before.db;
     client.proto = before.proto;
@@ -323,7 +323,7 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     };
     let before = running.call.take();
     let remaining = running.remaining.take();
-    let mark = server.ext().script_reply_start.unwrap_or(running.before.out.mark());
+    let mark = server.scripting.reply_start.unwrap_or(running.before.out.mark());
     let (failed, is_orphan) = finish(server, index, *running, end);
     if let Some(before) = before {
         call::end_script(server, index, &before, mark, failed);

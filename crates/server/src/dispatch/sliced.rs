@@ -60,9 +60,10 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
         let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };
         let left =
             |limit: u64, used: usize| if limit == 0 { usize::MAX } else { (limit as usize / 2).saturating_sub(used) };
-        let pinned_bytes_max = left(config.maxmemory_clients.bytes(config.maxmemory), server.client_memory + own_bytes)
-            .min(left(limit.hard_bytes, own_bytes))
-            .min(left(limit.soft_bytes, own_bytes));
+        let pinned_bytes_max =
+            left(config.maxmemory_clients.bytes(config.maxmemory), server.memory.client_memory + own_bytes)
+                .min(left(limit.hard_bytes, own_bytes))
+                .min(left(limit.soft_bytes, own_bytes));
         task.hold_snapshot(&mut server.keyspace);
         server.sliced_replies.add(task, &mut client.out, pinned_bytes_max);
         backpressure::pause_if_backlogged(server, index);
@@ -73,7 +74,7 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
 #[cold]
 pub fn run(server: &mut Server) {
     let mut now_us = server.host.mono_us();
-    let (end_us, window_bytes) = if server.is_over {
+    let (end_us, window_bytes) = if server.shutdown.is_over {
         (u64::MAX, SHUTDOWN_WINDOW_BYTES)
     } else {
         (now_us + time_share::command_slice_us(server, TURN_US), WINDOW_BYTES * time_share::stretch(server) as usize)

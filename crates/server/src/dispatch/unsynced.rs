@@ -96,7 +96,7 @@ pub(crate) fn drop_unacknowledged(server: &mut Server) {
             .any(|&(_, epoch)| !server.persistence.aof.is_released(epoch, server.propagation.ended_epoch()))
     };
     let doomed = doomed_clients(server, is_lost);
-    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    close_held(&mut server.clients, &mut server.waiters.held, &mut server.actions, &doomed);
     for id in doomed {
         log::warning(&format!("Closing client {}: its writes did not reach the disk", server.clients.log_identity(id)));
     }
@@ -108,7 +108,7 @@ pub(crate) fn drop_superseded(server: &mut Server, last_epoch: CommitEpoch) {
     let ended = server.propagation.ended_epoch();
     let is_superseded = |epoch| epoch <= last_epoch && !server.persistence.aof.is_released(epoch, ended);
     let doomed = doomed_clients(server, |client| client.holds.iter().any(|&(_, epoch)| is_superseded(epoch)));
-    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    close_held(&mut server.clients, &mut server.waiters.held, &mut server.actions, &doomed);
     let count = doomed.len();
     if count > 0 {
         log::warning(&format!(
@@ -121,7 +121,7 @@ pub(crate) fn drop_superseded(server: &mut Server, last_epoch: CommitEpoch) {
 /// error would make a client repeat them.
 pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
     let doomed = doomed_clients(server, |client| server.awaits_commit(client));
-    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    close_held(&mut server.clients, &mut server.waiters.held, &mut server.actions, &doomed);
     let mut count = doomed.len();
     // The clients of running searches are affected too, because a search may have read writes that are now lost.
     let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
@@ -142,7 +142,7 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
 /// held replies and the client of a parked script.
 fn doomed_clients(server: &Server, is_doomed: impl Fn(&Client) -> bool) -> Vec<ClientId> {
     let parked = server.scripting.parked.iter().filter_map(|running| server.clients.get(running.client));
-    let held = server.held.iter().filter_map(|&index| server.clients.get_at(index));
+    let held = server.waiters.held.iter().filter_map(|&index| server.clients.get_at(index));
     parked.chain(held).filter(|client| !client.is_gone() && is_doomed(client)).map(|client| client.id).collect()
 }
 

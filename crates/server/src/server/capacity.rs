@@ -15,9 +15,9 @@ pub fn shrink_tables(server: &mut Server) -> usize {
         + server.sliced_replies.shrink_queue()
         + server.monitors.shrink_if_sparse()
         + server.pending_writes.shrink_if_sparse()
-        + server.held.shrink_if_sparse()
-        + server.awaiting_freed.shrink_if_sparse()
-        + server.awaiting_nodes_conf.shrink_if_sparse()
+        + server.waiters.held.shrink_if_sparse()
+        + server.waiters.awaiting_freed.shrink_if_sparse()
+        + server.waiters.awaiting_nodes_conf.shrink_if_sparse()
         + server.waiters.aof_orders.shrink_if_sparse()
         + server.stats.errors.keys().map(String::capacity).sum::<usize>()
 }

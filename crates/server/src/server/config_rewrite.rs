@@ -54,20 +54,20 @@ impl Snapshot {
 /// Call this once the users of the configuration are loaded.
 pub fn set_source(server: &mut Server, source: Box<dyn ConfigSource>) {
     let state = RewriteState { source, saved: Snapshot::of(server), assigned: BTreeSet::new() };
-    server.ext_mut().config_rewrite = Some(Box::new(state));
+    server.config_origin.rewrite = Some(Box::new(state));
     external_users::record_baseline(server);
     let is_ignored = exposure::is_requirepass_ignored(&server.config, server.acl.default_user());
-    server.ext_mut().is_requirepass_ignored = is_ignored;
+    server.config_origin.is_requirepass_ignored = is_ignored;
 }
 
 /// The lines that a start would read if the main file had this content. None if the server was not started from files.
 pub(super) fn source_lines(server: &Server, main_file: &[u8]) -> Option<Vec<SourceLine>> {
-    Some(server.ext().config_rewrite.as_ref()?.source.read(main_file))
+    Some(server.config_origin.rewrite.as_ref()?.source.read(main_file))
 }
 
 /// Records that a command has assigned this directive. A later change back to the saved value then counts as a change.
 pub fn note_assigned(server: &mut Server, name: &'static str) {
-    if let Some(state) = &mut server.ext_mut().config_rewrite {
+    if let Some(state) = &mut server.config_origin.rewrite {
         state.assigned.insert(name);
     }
 }
@@ -75,7 +75,7 @@ pub fn note_assigned(server: &mut Server, name: &'static str) {
 /// Records that the result of `new_content` has been written to the file.
 pub fn note_saved(server: &mut Server) {
     let saved = Snapshot::of(server);
-    if let Some(state) = &mut server.ext_mut().config_rewrite {
+    if let Some(state) = &mut server.config_origin.rewrite {
         state.saved = saved;
         state.assigned.clear();
     }
@@ -95,7 +95,7 @@ pub fn new_content(
 ) -> Result<Vec<u8>, String> {
     let path = server.identity.config_file.clone().into_bytes();
     let running = Snapshot::of(server);
-    let rewrite = |server: &Server, plan: &RewritePlan, owned: &[Owned<'_>]| match &server.ext().config_rewrite {
+    let rewrite = |server: &Server, plan: &RewritePlan, owned: &[Owned<'_>]| match &server.config_origin.rewrite {
         Some(state) => {
             let dir_after = |lines: &[u8]| state.source.dir_after(lines);
             rewrite_file_from(Some(&dir_after), plan, &path, old, &running.config, owned, extent)
@@ -104,7 +104,7 @@ pub fn new_content(
     };
     let mut lines = Vec::new();
     let mut plan = RewritePlan::default();
-    if let Some(state) = &server.ext().config_rewrite {
+    if let Some(state) = &server.config_origin.rewrite {
         let changes = ConfigChanges { running: &running.config, saved: &state.saved.config, assigned: &state.assigned };
         // The included files are those that the next start reads, which depends on the rewritten `dir`.
         let dir_plan = RewritePlan::new(&state.source.read(old), &changes, extent).for_dir_only();

@@ -4,7 +4,7 @@ use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 
 #[derive(Debug, Default)]
-pub(crate) struct DiskStall {
+pub struct DiskStall {
     pub(crate) wait: Option<DiskWait>,
     pub(crate) error: Option<AofError>,
     /// Does this master withhold its answers to pings?

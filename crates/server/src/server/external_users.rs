@@ -66,7 +66,7 @@ pub(crate) struct ExternalUsers {
 pub(super) fn record_baseline(server: &mut Server) {
     let baseline = current_lines(server);
     let default_password = server.config.requirepass.to_vec();
-    server.ext_mut().external_users = ExternalUsers { baseline, default_password, ..ExternalUsers::default() };
+    server.config_origin.external_users = ExternalUsers { baseline, default_password, ..ExternalUsers::default() };
 }
 
 /// Records that a command has changed or deleted these users or roles. `directive` is `user` or `role`.
@@ -74,7 +74,7 @@ pub fn note_changes(server: &mut Server, directive: &'static str, names: &[&[u8]
     if server.identity.config_file.is_empty() || !server.config.aclfile.is_empty() {
         return;
     }
-    let state = &mut server.ext_mut().external_users;
+    let state = &mut server.config_origin.external_users;
     for name in names {
         let key = (directive, name.to_vec());
         if state.changed.len() < CHANGED_NAMES_MAX || state.baseline.contains_key(&key) {
@@ -142,7 +142,7 @@ pub(super) fn lines_to_write(
     }
     for definition in &definitions {
         let key = (definition.directive, definition.name.clone());
-        let state = &server.ext().external_users;
+        let state = &server.config_origin.external_users;
         let is_untracked = state.has_lost_changes && !state.baseline.contains_key(&key);
         let may_have_changed = is_untracked || state.changed.contains(&key);
         let is_unchanged = !may_have_changed && current.get(&key) == state.baseline.get(&key);
@@ -189,13 +189,13 @@ pub(super) fn defines_default_user(line: &SourceLine) -> bool {
 fn is_default_user_implied(server: &mut Server, next_password: &[u8]) -> bool {
     let key = ("user", DEFAULT_USER.to_vec());
     if is_implied_by_password(server, next_password) {
-        let state = &mut server.ext_mut().external_users;
+        let state = &mut server.config_origin.external_users;
         state.changed.remove(&key);
         state.default_password = next_password.to_vec();
         return true;
     }
-    let state = &server.ext().external_users;
-    let was_started_from_files = server.ext().config_rewrite.is_some();
+    let state = &server.config_origin.external_users;
+    let was_started_from_files = server.config_origin.rewrite.is_some();
     was_started_from_files && !state.changed.contains(&key) && is_implied_by_password(server, &state.default_password)
 }
 
@@ -229,7 +229,7 @@ fn update_baseline(server: &mut Server, definitions: &[ExternalDefinition], curr
         if let Some(line) = current.get(&key)
             && matches_definition(server, definition)
         {
-            let state = &mut server.ext_mut().external_users;
+            let state = &mut server.config_origin.external_users;
             state.changed.remove(&key);
             state.baseline.insert(key, line.clone());
         }

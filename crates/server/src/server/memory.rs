@@ -115,6 +115,14 @@ pub struct Memory {
     /// `Budget::bytes`, as last computed.
     pub(crate) budget_bytes: usize,
     pub probe: Probe,
+    pub eviction: super::Eviction,
+    /// Bytes of empty reply buffers kept for the next turn. They hold no data, so `used_memory` leaves them out.
+    pub pooled_bytes: usize,
+    /// Bytes in use at startup.
+    pub startup_memory: usize,
+    /// The memory of all clients, which maxmemory-clients limits.
+    pub client_memory: usize,
+    pub(crate) defrag_progress: super::defrag_progress::DefragProgress,
 }
 
 /// The accounts that grow with writes, and delay writers instead of discarding anything.
@@ -304,7 +312,7 @@ impl Server {
         add(Account::Connections, clients.connection + tables + tls_session_bytes);
         add(Account::ClientInput, clients.input);
         // The pool holds empty reply buffers for reuse.
-        add(Account::ClientOutput, clients.replies + self.pooled_bytes);
+        add(Account::ClientOutput, clients.replies + self.memory.pooled_bytes);
         add(Account::Pushes, clients.pushes);
         add(Account::Scripts, self.scripting.allocated_bytes());
         add(Account::CommandLog, self.metrics.commandlog.memory_bytes() + self.acl.log.memory_bytes());
@@ -464,14 +472,14 @@ impl Server {
         memory.update_gate();
         self.keyspace.process_limit = memory.process_limit;
         // Invalidate the cached threshold below which eviction skips its measurement.
-        self.eviction.safe_below = 0;
+        self.memory.eviction.safe_below = 0;
         self.memory.budget_bytes = self.memory_budget().bytes;
     }
 
     /// The memory of the replication log, of full syncs, of the stream from the master, and of the cluster bus.
     fn replication_bytes(&self) -> usize {
         // The spool holds the part of a full sync's snapshot that replicas have yet to read.
-        let spooled = self.sharing.as_ref().map_or(0, |sharing| sharing.spool.memory_bytes());
+        let spooled = self.replication_state.sharing.as_ref().map_or(0, |sharing| sharing.spool.memory_bytes());
         let received = self.replication.master.as_ref().map_or(0, |master| {
             let snapshot = master.incoming.as_ref().map_or(0, |incoming| incoming.memory_bytes());
             let buffered_during_sync = master.early.bytes();

@@ -12,13 +12,13 @@ pub mod capacity;
 pub mod certificates;
 pub mod client;
 pub mod command;
+pub mod config_origin;
 pub mod config_rewrite;
 pub mod context;
 pub(crate) mod defrag_progress;
 pub(crate) mod disk_stall;
 pub mod exec_conditions;
 pub mod exposure;
-pub(crate) mod ext;
 pub mod external_users;
 pub mod memory;
 pub mod metrics;
@@ -32,6 +32,7 @@ pub mod permission;
 pub(crate) mod pressure;
 pub mod propagation;
 pub mod proxy;
+pub mod replication_state;
 pub mod scan_cursor;
 pub mod scripting;
 pub mod search;
@@ -59,6 +60,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::acl::Acl;
+use crate::base::account::Charge;
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::host::Host;
 use crate::base::link::LinkId;
@@ -66,15 +68,19 @@ use crate::base::one_line::is_line_break;
 use crate::base::rng::Rng;
 use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
+use crate::cluster::node::{NodeFlags, NodeId};
 use crate::config::Config;
+use crate::keyspace::size_histograms::SizeHistograms;
 use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
-use crate::replication::spool::Sharing;
+use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::Rule;
 use crate::resp::Output;
 use crate::sentinel::Sentinel;
+use crate::storage::Shared;
+use crate::time_share::Overrun;
 use crate::tracking::Tracking;
 
 /// The version of Redis whose replies, files and protocol this server follows.
@@ -113,6 +119,19 @@ pub enum Action {
     Send { link: LinkId, bytes: Vec<u8> },
     /// Close a link. With `flush` all bytes given to it are sent first.
     CloseLink { link: LinkId, flush: bool },
+}
+
+/// The progress of a shutdown.
+#[derive(Debug, Default)]
+pub struct Shutdown {
+    /// The requested shutdown, until it is executed.
+    pub requested: Option<ShutdownRequest>,
+    /// A shutdown that a signal has requested and cron has not started yet. SHUTDOWN ABORT can still cancel it.
+    pub signaled: Option<ShutdownRequest>,
+    /// The shutdown that waits until replicas have caught up.
+    pub wait: Option<ShutdownWait>,
+    /// Has the server stopped serving clients? See `stop_serving`.
+    pub is_over: bool,
 }
 
 /// The options of a shutdown.
@@ -191,6 +210,8 @@ pub struct DebugSwitches {
     pub aof_flush_sleep_us: u64,
     /// The rule of synchronous replication that the simulator has disabled. No command sets it.
     pub broken_rule: Option<Rule>,
+    /// Whether cron calls `Server::check_invariants` even in a build without debug assertions.
+    pub checks_invariants: bool,
 }
 
 impl DebugSwitches {
@@ -214,6 +235,7 @@ impl Default for DebugSwitches {
             replybuffer_resizing: true,
             aof_flush_sleep_us: 0,
             broken_rule: None,
+            checks_invariants: false,
         }
     }
 }
@@ -232,6 +254,16 @@ pub struct Waiters {
     pub(crate) slot_changes: Vec<SlotChange>,
     /// Clients whose request has been postponed. Some may have resumed since.
     pub postponed: BTreeSet<ClientId>,
+    /// Clients that wait for lazy freeing, in arrival order, each with the total number of values that must have been
+    /// freed.
+    pub awaiting_freed: VecDeque<(u64, ClientId)>,
+    /// Clients that wait for their cluster changes to be saved to nodes.conf, in order. The number identifies the
+    /// version of the file that holds the change; None until that version is generated.
+    pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,
+    /// Clients that have output held back.
+    pub held: Vec<ClientIndex>,
+    /// Clients that stopped waiting, and whose further requests must be executed.
+    pub unblocked: Vec<ClientId>,
 }
 
 impl Waiters {
@@ -274,8 +306,6 @@ pub struct Server {
     /// Whether client writes may be refused or postponed: because this is a replica, min-replicas-to-write or
     /// sync-replication is set, or keys are being migrated.
     pub limits_writes: bool,
-    /// The snapshot that is being sent to replicas.
-    pub sharing: Option<Sharing>,
     pub persistence: Persistence,
     pub stats: Stats,
     pub metrics: metrics::Metrics,
@@ -284,7 +314,6 @@ pub struct Server {
     pub monitors: Vec<ClientId>,
     pub pause: Pause,
     pub overload: overload::Overload,
-    pub eviction: Eviction,
     pub memory: memory::Memory,
     pub debug: DebugSwitches,
     pub identity: Identity,
@@ -298,11 +327,6 @@ pub struct Server {
     pub actions: Vec<Action>,
     /// Clients whose output is to be written at the end of the turn.
     pub pending_writes: Vec<ClientIndex>,
-    /// Clients that stopped waiting, and whose further requests must be executed.
-    pub unblocked: Vec<ClientId>,
-    /// Clients that wait for lazy freeing, in arrival order, each with the total number of values that must have been
-    /// freed.
-    pub awaiting_freed: VecDeque<(u64, ClientId)>,
     /// Replies that other threads compute.
     pub long_works: workers::LongWorks,
     /// Search commands in progress, and their cursors and links.
@@ -310,32 +334,23 @@ pub struct Server {
     pub proxy: proxy::Proxy,
     /// Large replies that are being serialized.
     pub sliced_replies: sliced::SlicedReplies,
-    /// Clients that wait for their cluster changes to be saved to nodes.conf, in order. The number identifies the
-    /// version of the file that holds the change; None until that version is generated.
-    pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,
-    /// Clients that have output held back.
-    pub held: Vec<ClientIndex>,
-    /// Bytes of empty reply buffers kept for the next turn. They hold no data, so `used_memory` leaves them out.
-    pub pooled_bytes: usize,
-    /// The requested shutdown, until it is executed.
-    pub shutdown: Option<ShutdownRequest>,
-    /// A shutdown that a signal has requested and cron has not started yet. SHUTDOWN ABORT can still cancel it.
-    pub shutdown_asap: Option<ShutdownRequest>,
-    /// The shutdown that waits until replicas have caught up.
-    pub shutdown_wait: Option<ShutdownWait>,
-    /// Has the server stopped serving clients? See `stop_serving`.
-    pub is_over: bool,
-    /// Bytes in use at startup.
-    pub startup_memory: usize,
-    /// The memory of all clients, which maxmemory-clients limits.
-    pub client_memory: usize,
+    pub replication_state: replication_state::ReplicationState,
+    pub config_origin: config_origin::ConfigOrigin,
+    pub shutdown: Shutdown,
+    /// The input of the time budgets.
+    pub overrun: Overrun,
+    pub disk_stall: disk_stall::DiskStall,
+    /// Set by the program if `audit-log` is configured.
+    pub audit_log: Option<std::sync::Arc<audit::queue::AuditLog>>,
+    /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
+    pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
 }
 
 impl Server {
     /// Stops executing requests, either because the final save is done or because the data is incomplete. Replies that
     /// are already buffered are still sent, and then the connections close.
     pub fn stop_serving(&mut self) {
-        self.is_over = true;
+        self.shutdown.is_over = true;
         for id in self.clients.ids() {
             if let Some(client) = self.clients.get_mut(id) {
                 client.flags = client.flags.or(ClientFlags::CLOSING);
@@ -382,7 +397,7 @@ impl Server {
         debug_assert!(epoch <= self.propagation.epoch(), "a reply waits for no future epoch");
         let Some(client) = self.clients.at(index) else { return };
         if client.holds.is_empty() {
-            self.held.push(index);
+            self.waiters.held.push(index);
         }
         if client.holds.back().is_none_or(|&(_, last)| last < epoch) {
             client.holds.push_back((position, epoch));
@@ -413,7 +428,36 @@ impl Server {
         self.limits_writes = self.must_limit_writes();
         if self.replication.master.is_some() || self.persistence.loading.is_some() {
             // Replayed writes are never refused.
-            self.ext_mut().older_replicas.known.clear();
+            self.replication_state.older_replicas.known.clear();
+        }
+    }
+
+    /// The online replicas, except those that the cluster has flagged as failed. The link of a frozen or vanished
+    /// replica stays open until `repl-timeout`.
+    pub(crate) fn working_replicas(&self) -> impl Iterator<Item = &Replica> {
+        let node_of = |replica: &Replica| {
+            let nodes = self.cluster.as_ref()?.nodes();
+            nodes.get(nodes.find(&NodeId::parse(&replica.node_id)?)?)
+        };
+        let replicas = self.replication.replicas.iter().map(|(_, replica)| replica);
+        replicas.filter(move |replica| {
+            replica.is_online() && node_of(replica).is_none_or(|node| !node.flags.has(NodeFlags::FAIL))
+        })
+    }
+
+    /// Runs a step of `INFO keysizes`.
+    pub fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
+        let (flushes, known) = std::mem::take(&mut self.metrics.size_histograms);
+        let mut histograms = if flushes == self.keyspace.flushes() { known } else { SizeHistograms::default() };
+        step(&mut histograms, &self.keyspace);
+        self.metrics.size_histograms = (self.keyspace.flushes(), histograms);
+    }
+
+    /// Raises the peak of the memory usage to `used`.
+    pub fn note_used_memory(&mut self, used: usize) {
+        if used > self.stats.peak_memory {
+            self.stats.peak_memory = used;
+            self.stats.peak_memory_time = self.now.unix().seconds();
         }
     }
 
@@ -468,7 +512,8 @@ impl Server {
     /// The `used_memory` field of INFO. It excludes values copied for a running snapshot, as in Redis, where the forked
     /// child process holds them.
     pub fn used_memory(&self) -> usize {
-        let aside = self.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
+        let aside =
+            self.memory.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
         crate::storage::alloc::used_memory().saturating_sub(aside)
     }
 }

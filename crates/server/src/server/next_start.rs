@@ -76,7 +76,7 @@ pub fn check_names(server: &mut Server, directive: &str, names: &[&[u8]]) -> Res
 /// The refusal that a start would meet.
 pub fn check_sentinel_password(server: &mut Server) -> Result<(), String> {
     // A server that was not started from files has no next start.
-    if server.ext().waives_protected_mode || server.ext().config_rewrite.is_none() {
+    if server.config_origin.waives_protected_mode || server.config_origin.rewrite.is_none() {
         return Ok(());
     }
     exposure::check_sentinel_with_password(&server.config, server.acl.default_user()).map_err(refusal)?;
@@ -92,7 +92,8 @@ pub fn check_sentinel_password(server: &mut Server) -> Result<(), String> {
 /// Updates `requirepass_ignored` of INFO. Call it after saving the configuration, and after ACL SAVE and ACL LOAD.
 pub fn note_files_changed(server: &mut Server) {
     if let Some(next) = NextStart::stored(server) {
-        server.ext_mut().is_requirepass_ignored = exposure::is_requirepass_ignored(&next.config, &next.default_user);
+        server.config_origin.is_requirepass_ignored =
+            exposure::is_requirepass_ignored(&next.config, &next.default_user);
     }
 }
 
@@ -126,7 +127,7 @@ impl NextStart {
 fn check_default_user(server: &Server, config: &Config, default_user: &User) -> Result<(), String> {
     exposure::check_requirepass(config, default_user).map_err(refusal)?;
     let holds_password = server.sentinel.as_ref().is_some_and(|sentinel| sentinel.holds_password());
-    if holds_password && !server.ext().waives_protected_mode {
+    if holds_password && !server.config_origin.waives_protected_mode {
         exposure::check_sentinel_with_password(config, default_user).map_err(refusal)?;
     }
     Ok(())

@@ -335,7 +335,7 @@ fn restrict(acl: &Acl, client: &mut Client) {
 /// MONITOR that its owner may no longer have. Returns true if `asking` is one of these clients; its connection
 /// closes after the reply.
 pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
-    server.metrics.ext.script_users.remove_deleted(&server.acl);
+    server.scripting.users.remove_deleted(&server.acl);
     let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
     let mut lost = Vec::new();
     for id in server.clients.ids() {

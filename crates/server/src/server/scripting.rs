@@ -9,6 +9,7 @@ use crate::base::slot::Slot;
 use crate::base::time::Now;
 use crate::keyspace::DbIndex;
 use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MIN;
+use crate::resp::output::Mark;
 use crate::resp::{Output, Proto};
 use crate::scripting::user::ScriptUser;
 use crate::scripting::{Engine, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, Sha, Step, Versions, Words};
@@ -135,6 +136,9 @@ pub struct Scripting {
     pub random: Random,
     /// The number of scripts that were evicted from the cache.
     pub evicted_scripts: u64,
+    pub(crate) users: ScriptUsers,
+    /// Where the running script's reply begins in its client's output, once a part of it has been written.
+    pub(crate) reply_start: Option<Mark>,
 }
 
 /// The scripting state of the ACL users that have run a script, by name.

@@ -97,7 +97,7 @@ pub fn route(server: &mut Server, event: Option<Event>) {
 /// Releases the replies, keys and waiting clients whose writes are durable. The turn's commands must have been
 /// collected first; otherwise a reply of the current epoch would appear to depend on no write.
 pub(super) fn release(server: &mut Server) {
-    if server.keyspace.unsynced.is_active() || !server.held.is_empty() {
+    if server.keyspace.unsynced.is_active() || !server.waiters.held.is_empty() {
         release_replies(server);
     }
     let synced = server.persistence.aof.synced_offset;
@@ -123,7 +123,7 @@ fn release_replies(server: &mut Server) {
         .and_then(|sync| sync.committed_epoch)
         .map_or(on_disk, |epoch| epoch.min(on_disk));
     server.keyspace.unsynced.release(committed);
-    let mut held = std::mem::take(&mut server.held);
+    let mut held = std::mem::take(&mut server.waiters.held);
     held.retain(|&index| {
         let Some(client) = server.clients.at(index) else { return false };
         let released = |client: &Client, epoch| if client.is_sync_in(epoch) { committed } else { on_disk };
@@ -137,5 +137,5 @@ fn release_replies(server: &mut Server) {
         }
         !client.holds.is_empty()
     });
-    server.held = held;
+    server.waiters.held = held;
 }

@@ -27,12 +27,12 @@ pub const STALL_US: u64 = 1_000_000;
 /// Decides whether this server is silent. Called once per turn.
 pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
     let error = current_error(server);
-    let state = &server.ext().disk_stall;
+    let state = &server.disk_stall;
     let was_healthy = state.wait.is_none() && state.error.is_none();
-    if was_healthy && server.held.is_empty() && error.is_none() {
+    if was_healthy && server.waiters.held.is_empty() && error.is_none() {
         return;
     }
-    server.ext_mut().disk_stall.error = error;
+    server.disk_stall.error = error;
     // A replica whose disk is failing disconnects, and starts no election. Silence would then only take the cluster down.
     let awaits_replacement =
         has_lasting_error(server) && server.has_online_candidate() && !is_leaving_gracefully(server);
@@ -40,7 +40,7 @@ pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
     let is_stalled = wait.is_some_and(|wait| server.now.mono.since(wait.since) > STALL_US);
     let is_silent = (is_stalled || awaits_replacement) && has_eligible_replica(server);
     let epoch = server.propagation.ended_epoch();
-    let state = &mut server.ext_mut().disk_stall;
+    let state = &mut server.disk_stall;
     if is_silent && !state.is_silent {
         let cause = if is_stalled { "A file operation has held replies" } else { "The AOF has been failing" };
         log::warning(&format!(
@@ -59,12 +59,12 @@ pub fn update(server: &mut Server, nodes_conf: Option<&StateFile>) {
 /// Does this master withhold its answers to pings?
 #[inline]
 pub fn is_silent(server: &Server) -> bool {
-    server.ext().disk_stall.is_silent
+    server.disk_stall.is_silent
 }
 
 /// Does a reply wait for an fsync of the AOF?
 pub fn has_unsynced_replies(server: &Server) -> bool {
-    !server.held.is_empty() && has_unreleased_epoch(server)
+    !server.waiters.held.is_empty() && has_unreleased_epoch(server)
 }
 
 /// Is this a master that a replica could replace? Outside a cluster, a master knows neither its replicas' priorities
@@ -78,7 +78,7 @@ pub fn has_eligible_replica(server: &Server) -> bool {
 
 /// Has the AOF of this cluster node been failing for over a second under `appendfsync always`?
 pub(super) fn has_lasting_error(server: &Server) -> bool {
-    server.ext().disk_stall.error.is_some_and(|error| server.now.mono.since(error.since) > STALL_US)
+    server.disk_stall.error.is_some_and(|error| server.now.mono.since(error.since) > STALL_US)
 }
 
 /// Has an fsync been pending for over a second, for which this server's writers would have to wait?
@@ -92,7 +92,7 @@ pub(super) fn handle_demotion(server: &mut Server) {
     // The target of FAILOVER has all writes, unless the operator has accepted their loss with FORCE.
     let is_coordinated = !matches!(server.replication.failover, Failover::None);
     if !is_coordinated {
-        server.ext_mut().disk_stall.demoted_after = Some(server.propagation.ended_epoch());
+        server.disk_stall.demoted_after = Some(server.propagation.ended_epoch());
         discard_stalled_replies(server);
     }
 }
@@ -101,7 +101,7 @@ pub(super) fn handle_demotion(server: &mut Server) {
 /// writes, so a late fsync must not acknowledge them.
 fn discard_stalled_replies(server: &mut Server) {
     let released = server.persistence.aof.released;
-    let state = &mut server.ext_mut().disk_stall;
+    let state = &mut server.disk_stall;
     if released < state.stalled_epoch
         && let Some(last_epoch) = state.demoted_after.take()
     {
@@ -114,7 +114,7 @@ fn current_error(server: &Server) -> Option<AofError> {
         return None;
     }
     let aof = &server.persistence.aof;
-    let previous = server.ext().disk_stall.error;
+    let previous = server.disk_stall.error;
     if aof.trust != Trust::Good {
         let since = previous.map_or(server.now.mono, |error| error.since);
         return Some(AofError { since, last_epoch: server.propagation.ended_epoch() });
@@ -128,18 +128,18 @@ fn current_error(server: &Server) -> Option<AofError> {
 /// Is a graceful failover in progress, which needs this master's bus packets?
 fn is_leaving_gracefully(server: &Server) -> bool {
     let is_failing_over = server.cluster.as_ref().is_some_and(|cluster| cluster.is_failing_over());
-    is_failing_over || server.shutdown_wait.is_some()
+    is_failing_over || server.shutdown.wait.is_some()
 }
 
 fn current_wait(server: &Server, nodes_conf: Option<&StateFile>) -> Option<DiskWait> {
     let call = blocking_call(server, nodes_conf)?;
     // A wait lasts until its call returns, even if the clients time out and disconnect.
-    if let Some(wait) = server.ext().disk_stall.wait
+    if let Some(wait) = server.disk_stall.wait
         && wait.call == call
     {
         return Some(wait);
     }
-    if server.held.is_empty() {
+    if server.waiters.held.is_empty() {
         return None;
     }
     Some(DiskWait { call, since: server.now.mono })

@@ -66,20 +66,20 @@ pub fn update(server: &mut Server) {
     let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) else { return };
     server.persistence.recorded_run = Some(recorded.clone());
     let disk = server.host.disk();
-    let reserve = server.ext().reserves.of(StateKind::LastRun, &recorded.files.record);
+    let reserve = server.persistence.reserves.of(StateKind::LastRun, &recorded.files.record);
     queue.push(move || recorded.files.write(&*disk, &reserve, &recorded.run));
 }
 
 fn retry_failed_write(server: &mut Server) {
     let Some(RecordedRun { files, .. }) = &server.persistence.recorded_run else { return };
     // A retry during a shutdown could replace the record of that shutdown.
-    let is_shutting_down = server.shutdown_asap.is_some() || server.shutdown_wait.is_some();
+    let is_shutting_down = server.shutdown.signaled.is_some() || server.shutdown.wait.is_some();
     let now = server.now.mono;
-    if is_shutting_down || now < server.ext().last_run_retry_at {
+    if is_shutting_down || now < server.persistence.last_run_retry_at {
         return;
     }
-    if server.ext().reserves.of(StateKind::LastRun, &files.record).take_failure() {
-        server.ext_mut().last_run_retry_at = now.plus_us(RETRY_US);
+    if server.persistence.reserves.of(StateKind::LastRun, &files.record).take_failure() {
+        server.persistence.last_run_retry_at = now.plus_us(RETRY_US);
         mark_outdated(&mut server.persistence);
     }
 }
@@ -160,7 +160,7 @@ pub(super) fn note_shutdown(server: &mut Server) {
     let run = if server.cluster.is_some() { stopped_cluster_run(server) } else { group_run(server, RunState::Stopped) };
     let Some(run) = run else { return };
     let files = files(server);
-    let reserve = server.ext().reserves.of(StateKind::LastRun, &files.record);
+    let reserve = server.persistence.reserves.of(StateKind::LastRun, &files.record);
     files.write(&*server.host.disk(), &reserve, &run);
 }
 

@@ -226,7 +226,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None => end,
             };
             server.keyspace.renew_access_since(access);
-            server.ext_mut().loaded_at = server.now.unix();
+            server.persistence.loaded_at = server.now.unix();
             server.persistence.loading = None;
             server.update_write_restrictions();
             return Some(end);
@@ -401,7 +401,7 @@ pub fn begin_at_start(server: &mut Server) {
     super::last_run::read(server);
     replica::follow_configured(server);
     open_sync_replication(server);
-    if server.is_over {
+    if server.shutdown.is_over {
         return;
     }
     match begin_own_files(server) {
@@ -495,7 +495,7 @@ pub fn work(server: &mut Server) {
             finish_start(server, from);
             // If a replayed command has failed, the data differ from those at the recorded offset, so the replication
             // history is not restored.
-            if from == LoadedFrom::Aof && !server.is_over && server.stats.unexpected_error_replies == 0 {
+            if from == LoadedFrom::Aof && !server.shutdown.is_over && server.stats.unexpected_error_replies == 0 {
                 replica::restore_history(server, &report);
             }
             stale_master::handle_start(server, &report);

@@ -32,7 +32,7 @@ impl PersistenceContext<'_> {
             propagation: &mut server.propagation,
             host: &mut *server.host,
             memory: &server.memory,
-            sharing: &server.sharing,
+            sharing: &server.replication_state.sharing,
             config: &server.config,
             identity: &server.identity,
             now: server.now,

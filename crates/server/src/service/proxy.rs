@@ -91,7 +91,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
         client.last_interaction = server.now.mono;
         if client.out.len() >= BACKLOG_MIN && backpressure::pause_if_backlogged(server, index) {
             // Resume the client, so that the node can lift the output pause if a write is waiting.
-            server.unblocked.push(id);
+            server.waiters.unblocked.push(id);
         }
     }
     let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };
@@ -114,12 +114,12 @@ fn serve(server: &mut Server, index: ClientIndex) {
         server.close_client(id, true);
     } else if session.postponed.take_if(|until| is_idle || has_window && *until == Until::Window).is_some() {
         client.flags = client.flags.without(ClientFlags::PAUSED);
-        server.unblocked.push(id);
+        server.waiters.unblocked.push(id);
     } else if client.flags.has(ClientFlags::EOF) || client.flags.has(ClientFlags::READ_PAUSED) && session.needs_client()
     {
         // Resuming the client closes it if it has disconnected and has nothing left to execute. Otherwise its socket is
         // read, which detects a disconnection.
-        server.unblocked.push(id);
+        server.waiters.unblocked.push(id);
     }
     if must_unpark {
         server.proxy.wake_at(index, server.now.mono);

@@ -11,7 +11,7 @@ use super::replication::master;
 
 /// Starts a renewal if one is due.
 pub fn cron(server: &mut Server) {
-    let Some(renewal) = server.ext().reserves.take_renewal(server.now.mono) else { return };
+    let Some(renewal) = server.persistence.reserves.take_renewal(server.now.mono) else { return };
     // Without a thread, the reserves stay as they are until the next renewal.
     let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) else { return };
     let disk = server.host.disk();
@@ -24,7 +24,7 @@ pub fn cron(server: &mut Server) {
 /// # Errors
 /// Any I/O error; the old content is still there.
 pub fn replace_config_file(server: &mut Server, path: &Path, content: &[u8]) -> io::Result<()> {
-    let reserves = server.ext().reserves.clone();
+    let reserves = server.persistence.reserves.clone();
     let disk = server.host.disk();
     let readers = readers_of_config(path.as_os_str().as_encoded_bytes(), content);
     reserves.lend(&*disk, content.len(), || server.host.replace_file(path, content, readers))

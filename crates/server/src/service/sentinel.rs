@@ -87,7 +87,7 @@ fn write_config(server: &mut Server) -> Result<(), String> {
     let old = server.host.read_file(path).map_err(|error| reason(&error))?;
     let new = config_rewrite::new_content(server, &old, owned, Extent::Needed)?;
     let disk = server.host.disk();
-    let reserve = server.ext().reserves.of(StateKind::SentinelConfig, &disk.absolute(path));
+    let reserve = server.persistence.reserves.of(StateKind::SentinelConfig, &disk.absolute(path));
     let readers = readers_of_config(path.as_os_str().as_encoded_bytes(), &new);
     let written = reserve.write(&*disk, &new, readers, || server.host.replace_file(path, &new, readers));
     written.map_err(|error| reason(&error))?;

@@ -45,7 +45,7 @@ const IDLE_LINGER_US: u64 = 300_000;
 /// Starts a shutdown requested by the client at `index` or by a signal. The client gets a reply only if the server does
 /// not shut down.
 pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<ClientIndex>) {
-    match &mut server.shutdown_wait {
+    match &mut server.shutdown.wait {
         // The most recent request takes effect.
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
@@ -54,10 +54,10 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     if let Some(client) = index.and_then(|index| server.clients.get_at(index)) {
         log::notice(&format!("SHUTDOWN accepted (user request from '{}')", client.log_identity()));
     }
-    if !request.now && server.shutdown_wait.is_none() {
+    if !request.now && server.shutdown.wait.is_none() {
         begin_wait_if_needed(server, request);
     }
-    let must_wait = !request.now && server.shutdown_wait.is_some();
+    let must_wait = !request.now && server.shutdown.wait.is_some();
     if must_wait {
         // A supervisor may kill the process during this wait already.
         if wants_final_save(server, request) {
@@ -96,7 +96,7 @@ fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
         HandOver::None
     };
     let until = server.now.mono.plus_us(server.config.shutdown_timeout as u64 * 1_000_000);
-    server.shutdown_wait = Some(ShutdownWait { request, until, hand_over });
+    server.shutdown.wait = Some(ShutdownWait { request, until, hand_over });
     if hand_over == HandOver::None {
         hold_writes(server);
     }
@@ -205,14 +205,14 @@ fn has_caught_up(server: &Server, replica: &Replica) -> bool {
 
 /// Shuts down once the replicas are in sync or the timeout has expired. Called at the end of each turn.
 pub fn resume(server: &mut Server) {
-    let Some(ShutdownWait { request, until, hand_over }) = server.shutdown_wait else { return };
+    let Some(ShutdownWait { request, until, hand_over }) = server.shutdown.wait else { return };
     let now = server.now.mono;
     let is_over = match hand_over {
         HandOver::AwaitingSync => {
             let has_started_failover = try_start_failover(server, request);
             // If there is no sync left to wait for, the state `Asked` finds that no failover runs, and moves on.
             if has_started_failover || !awaits_sync(server, request) {
-                server.shutdown_wait = Some(ShutdownWait { request, until, hand_over: HandOver::Asked });
+                server.shutdown.wait = Some(ShutdownWait { request, until, hand_over: HandOver::Asked });
             }
             false
         }
@@ -249,7 +249,7 @@ fn poll_failover(server: &mut Server) -> bool {
     }
     let is_replica = server.is_replica();
     let lingers_until = server.now.mono.plus_us(linger_us(server));
-    if let Some(wait) = &mut server.shutdown_wait {
+    if let Some(wait) = &mut server.shutdown.wait {
         wait.hand_over = if is_replica { HandOver::Done(lingers_until) } else { HandOver::None };
     }
     if is_replica {
@@ -297,10 +297,10 @@ pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
 /// SHUTDOWN ABORT. False if no shutdown is in progress.
 pub fn abort(server: &mut Server) -> bool {
     // `shutdown_asap` is a shutdown that a signal has requested and cron has not started yet.
-    if server.shutdown_asap.is_none() && server.shutdown_wait.is_none() {
+    if server.shutdown.signaled.is_none() && server.shutdown.wait.is_none() {
         return false;
     }
-    server.shutdown_asap = None;
+    server.shutdown.signaled = None;
     log::notice("Shutdown manually aborted.");
     cancel_shutdown(server);
     true
@@ -308,7 +308,7 @@ pub fn abort(server: &mut Server) -> bool {
 
 /// Cancels the shutdown: the clients that requested it get an error, and the shutdown's write pause ends.
 fn cancel_shutdown(server: &mut Server) {
-    server.shutdown_wait = None;
+    server.shutdown.wait = None;
     last_run::note_cancelled_shutdown(&mut server.persistence);
     // A background thread may answer other servers' pings again.
     server.host.set_ending(false);
@@ -337,7 +337,7 @@ fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     let may_exit = prepare(server, request);
     if may_exit {
         // The reactor exits when it finds this request.
-        server.shutdown = Some(request);
+        server.shutdown.requested = Some(request);
         return true;
     }
     log::warning("Errors trying to shut down the server. Check the logs for more information.");

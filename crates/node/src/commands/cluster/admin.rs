@@ -85,7 +85,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::Syntax),
     };
     check_count(cx, 3)?;
-    if cx.server.shutdown_wait.is_some() {
+    if cx.server.shutdown.wait.is_some() {
         return Err(CommandError::err("This node is shutting down. SHUTDOWN ABORT lets it take over"));
     }
     if how == Failover::Force {

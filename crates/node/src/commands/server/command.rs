@@ -38,7 +38,7 @@ pub(super) const COMMAND: Command = Command {
 };
 fn command(cx: &mut ServerContext<'_>) -> CommandResult {
     let version = usize::from(cx.reply.is_resp3());
-    let (bytes, charge) = cx.server.ext_mut().command_replies[version].take().unwrap_or_else(|| {
+    let (bytes, charge) = cx.server.command_replies[version].take().unwrap_or_else(|| {
         let ids = top_level(&cx.server.commands).collect::<Vec<_>>();
         let mut out = Output::default();
         let mut reply = Reply::new(&mut out, cx.reply.proto());
@@ -51,7 +51,7 @@ fn command(cx: &mut ServerContext<'_>) -> CommandResult {
         (Shared::new(bytes), charge)
     });
     cx.reply.raw_shared(&bytes);
-    cx.server.ext_mut().command_replies[version] = Some((bytes, charge));
+    cx.server.command_replies[version] = Some((bytes, charge));
     Ok(Outcome::Done)
 }
 

@@ -99,7 +99,8 @@ const CONFIG_RESETSTAT: Command = Command {
 fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     server.stats.reset();
-    server.reset_ext_stats();
+    server.replication.reset_compression_stats();
+    server.metrics.commandlog.slow.reset_totals();
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();

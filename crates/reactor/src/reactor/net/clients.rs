@@ -215,7 +215,7 @@ impl MainLoop {
         let Some(client) = server.clients.at(read.index).filter(|client| client.id == read.client) else { return };
         if client.out.tail().capacity() == 0 {
             let pooled = self.pool.pop();
-            server.pooled_bytes -= pooled.as_ref().map_or(0, Vec::capacity);
+            server.memory.pooled_bytes -= pooled.as_ref().map_or(0, Vec::capacity);
             client.out.lend(pooled.unwrap_or_else(|| Vec::with_capacity(POOL_BUFFER_FIRST)));
         }
         self.node.receive_parsed(batch, read);
@@ -260,7 +260,7 @@ impl MainLoop {
                 // Grow the capacity to its allocator size class: those bytes are allocated anyway, and must be counted.
                 buffer.reserve_exact(alloc::good_size(buffer.capacity()));
             }
-            self.node.server.pooled_bytes += buffer.capacity();
+            self.node.server.memory.pooled_bytes += buffer.capacity();
             self.pool.push(buffer);
         }
     }
@@ -425,7 +425,7 @@ impl MainLoop {
             waits |= master::has_more(
                 &self.node.server.replication,
                 &self.node.server.clients,
-                &self.node.server.sharing,
+                &self.node.server.replication_state.sharing,
                 index,
             );
         }

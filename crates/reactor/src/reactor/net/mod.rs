@@ -215,7 +215,7 @@ impl MainLoop {
                 self.freeing.send(self.node.take_garbage());
                 return code;
             }
-            if !is_ready && self.node.server.persistence.loading.is_none() && !self.node.server.is_over {
+            if !is_ready && self.node.server.persistence.loading.is_none() && !self.node.server.shutdown.is_over {
                 is_ready = true;
                 supervisor.ready();
             }
@@ -363,9 +363,9 @@ impl MainLoop {
                 log::warning(&format!("Event loop blocked for {} ms: {}", us / 1000, phases.worst.0));
             }
         }
-        if server.shutdown.take().is_some() {
+        if server.shutdown.requested.take().is_some() {
             self.shut_down();
-        } else if server.shutdown_asap.is_none() && server.shutdown_wait.is_none() {
+        } else if server.shutdown.signaled.is_none() && server.shutdown.wait.is_none() {
             self.shutting_down.store(false, Ordering::Relaxed);
         }
     }

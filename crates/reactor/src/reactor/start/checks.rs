@@ -99,7 +99,7 @@ pub(super) fn set_up_node(node: &mut Node, role: Role, loaded: &Loaded, acl: Acl
     }
     rename_commands(node, &loaded.rename_commands)?;
     node.server.acl = acl;
-    node.server.ext_mut().waives_protected_mode = loaded.waives_protected_mode;
+    node.server.config_origin.waives_protected_mode = loaded.waives_protected_mode;
     if node.server.config.cluster_enabled && role == Role::Server {
         warn_of_missing_masterauth(node);
     }

@@ -79,7 +79,7 @@ pub(crate) fn forwarded_records(server: &Server, index: ClientIndex, id: Command
 
 /// Records a login as `user`. That name is omitted unless the user exists, because it may be a mistyped password.
 pub fn note_login(server: &Server, client: ClientId, method: &'static str, user: &[u8], has_succeeded: bool) {
-    let Some(log) = &server.ext().audit_log else { return };
+    let Some(log) = &server.audit_log else { return };
     let Some(client) = server.clients.get(client) else { return };
     let user = server.acl.user(user).map(|user| &user.name[..]);
     log.push(server.now.unix(), &Record::login(method, user, &client.addr, has_succeeded));
@@ -87,7 +87,7 @@ pub fn note_login(server: &Server, client: ClientId, method: &'static str, user:
 
 /// Records the verification of a client's certificate that selects no user.
 pub fn note_handshake(server: &Server, client: ClientId, has_succeeded: bool) {
-    if let Some(log) = &server.ext().audit_log
+    if let Some(log) = &server.audit_log
         && let Some(client) = server.clients.get(client)
     {
         log.push(server.now.unix(), &Record::login("certificate", None, &client.addr, has_succeeded));
@@ -103,7 +103,7 @@ pub(crate) fn note_denial(server: &Server, index: ClientIndex, id: CommandId, re
 /// Records a denial by a command that checks its keys itself, such as a query of an index.
 #[cold]
 pub(crate) fn note_error(server: &Server, index: ClientIndex, error: &CommandError, context: Context) {
-    if server.ext().audit_log.is_none() || !is_denial(error) {
+    if server.audit_log.is_none() || !is_denial(error) {
         return;
     }
     let Some(id) = server.clients.get_at(index).and_then(|client| client.last_command) else { return };
@@ -114,7 +114,7 @@ pub(crate) fn note_error(server: &Server, index: ClientIndex, error: &CommandErr
 }
 
 pub(crate) fn submit(server: &Server, record: &Record) {
-    if let Some(log) = &server.ext().audit_log {
+    if let Some(log) = &server.audit_log {
         log.push(server.now.unix(), record);
     }
 }
@@ -142,7 +142,7 @@ fn command_record(
 
 /// A record of this client and command, without its event and result. None if the log is off.
 fn client_record(server: &Server, index: ClientIndex, id: CommandId, context: Context) -> Option<Record> {
-    server.ext().audit_log.as_ref()?;
+    server.audit_log.as_ref()?;
     let client = server.clients.get_at(index)?;
     let proxied_for = server.clients.ext(index).map(|ext| &ext.application.0).filter(|address| !address.is_empty());
     Some(Record {

@@ -56,7 +56,7 @@ pub(crate) fn close(server: &mut Server, holder: Holder, shortage: Shortage) {
     }
     // The client is removed later, but its memory must not close further clients until then.
     if let Some(client) = server.clients.get_mut(id) {
-        server.client_memory -= std::mem::take(&mut client.counted_memory);
+        server.memory.client_memory -= std::mem::take(&mut client.counted_memory);
     }
     if shortage == Shortage::ProcessLimit {
         discard_send_buffer(server, id);

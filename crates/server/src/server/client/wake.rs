@@ -91,7 +91,7 @@ impl ReplicaWait {
 pub fn woken(server: &mut Server, id: ClientId) {
     note_listeners(server);
     note_output(server, id);
-    server.unblocked.push(id);
+    server.waiters.unblocked.push(id);
 }
 
 /// Unblocks a client without serving it. The client receives `error` if given, or else its timeout reply. Returns false
@@ -176,7 +176,7 @@ pub(crate) fn end_wait(server: &mut Server, id: ClientId) {
 pub(crate) fn wait(server: &mut Server, index: ClientIndex, reason: WaitReason, deny_blocking: bool) {
     match reason {
         WaitReason::LazyFree => {
-            wait_for_freeing(&mut server.clients, &server.keyspace, &mut server.awaiting_freed, index)
+            wait_for_freeing(&mut server.clients, &server.keyspace, &mut server.waiters.awaiting_freed, index)
         }
         WaitReason::AofOrders(_) if deny_blocking => write_timeout(
             &server.replication,
@@ -193,7 +193,9 @@ pub(crate) fn wait(server: &mut Server, index: ClientIndex, reason: WaitReason, 
             index,
             TimeoutReply::NodesSaved,
         ),
-        WaitReason::NodesConf => wait_for_nodes_conf(&mut server.clients, &mut server.awaiting_nodes_conf, index),
+        WaitReason::NodesConf => {
+            wait_for_nodes_conf(&mut server.clients, &mut server.waiters.awaiting_nodes_conf, index)
+        }
         WaitReason::Search(number) => _ = wait_for(&mut server.clients, index, TimeoutReply::Searched { number }),
     }
 }
@@ -217,10 +219,10 @@ pub fn wait_for_end(clients: &mut Clients, index: ClientIndex) {
 
 /// Answers the clients whose discarded values are freed.
 pub fn wake_freed(server: &mut Server) {
-    while let Some(&(thrown, id)) = server.awaiting_freed.front()
+    while let Some(&(thrown, id)) = server.waiters.awaiting_freed.front()
         && server.keyspace.garbage.done() >= thrown
     {
-        server.awaiting_freed.pop_front();
+        server.waiters.awaiting_freed.pop_front();
         answer(server, id, TimeoutReply::Freed, None);
     }
 }
@@ -270,7 +272,7 @@ pub fn wake_found(server: &mut Server) {
         let Some(client) = server.clients.get_mut(found.client) else { continue };
         if client.prepared.is_some() && client.flags.has(ClientFlags::PAUSED) {
             client.flags = client.flags.without(ClientFlags::PAUSED);
-            server.unblocked.push(client.id);
+            server.waiters.unblocked.push(client.id);
         }
         if client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == reply) {
             Reply::new(&mut client.out, client.proto).raw(&found.reply);
@@ -346,7 +348,7 @@ pub fn resume_paused(server: &mut Server) {
             && client.flags.has(ClientFlags::PAUSED)
         {
             client.flags = client.flags.without(ClientFlags::PAUSED);
-            server.unblocked.push(id);
+            server.waiters.unblocked.push(id);
         }
     }
 }

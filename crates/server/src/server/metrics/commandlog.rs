@@ -77,6 +77,11 @@ impl CommandLog {
 }
 
 impl Log {
+    /// Resets the counters, but keeps the entries.
+    pub fn reset_totals(&mut self) {
+        self.totals = Default::default();
+    }
+
     /// Logs a command if its value reaches the threshold (negative: never), keeping at most `len_max`.
     pub fn add_if_over(&mut self, threshold: i64, len_max: usize, value: u64, entry: impl FnOnce() -> LogEntry) {
         if threshold < 0 || value < threshold as u64 || len_max == 0 {

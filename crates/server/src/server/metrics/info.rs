@@ -124,7 +124,7 @@ pub fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]])
             }
             Writer::KeySizes => {
                 server.with_size_histograms(crate::keyspace::size_histograms::SizeHistograms::request);
-                text.push_str(&server.ext().size_histograms.1.text());
+                text.push_str(&server.metrics.size_histograms.1.text());
             }
             Writer::Hotkeys => {
                 let user = reader.and_then(|id| server.acl.user(&server.clients.get(id)?.user));
@@ -219,13 +219,13 @@ fn write_server(server: &Server, out: &mut String) {
         "lru_clock": crate::keyspace::lru::lru_clock(server.now.unix());
         "executable": identity.executable;
         "config_file": identity.config_file;
-        "command_line_directives": server.ext().command_line_directives;
-        "included_directives": server.ext().included_directives;
-        "requirepass_ignored": u8::from(server.ext().is_requirepass_ignored);
+        "command_line_directives": server.config_origin.command_line_directives;
+        "included_directives": server.config_origin.included_directives;
+        "requirepass_ignored": u8::from(server.config_origin.is_requirepass_ignored);
         "availability_zone": config.availability_zone.display();
         "io_threads_active": u8::from(!server.stats.io_threads.is_empty());
     }
-    if let Some(wait) = &server.shutdown_wait {
+    if let Some(wait) = &server.shutdown.wait {
         fields! { out; "shutdown_in_milliseconds": wait.until.since(server.now.mono) / 1000; }
     }
     let mut listeners = 0;
@@ -330,7 +330,7 @@ impl MemoryUse {
         let budget = server.memory_budget();
         let ProcessSample { process, allocator, .. } = ProcessSample::of(server);
         let clients_normal = mem_clients_normal(server);
-        let startup = server.startup_memory;
+        let startup = server.memory.startup_memory;
         let replication = server.mem_replication_backlog() + server.mem_clients_slaves();
         let overhead = startup + clients_normal + replication + server.keyspace.overhead_bytes();
         server.note_used_memory(used);
@@ -384,7 +384,7 @@ fn mem_clients_normal(server: &Server) -> usize {
         return server.clients.iter().filter(|client| !is_replica(client)).map(Client::memory_bytes).sum();
     }
     let replicas = server.replication.replicas.iter().filter_map(|(id, _)| server.clients.get(ClientId(id)));
-    server.client_memory.saturating_sub(replicas.filter(is_replica).map(|client| client.counted_memory).sum())
+    server.memory.client_memory.saturating_sub(replicas.filter(is_replica).map(|client| client.counted_memory).sum())
 }
 
 /// `part` divided by `whole`; 0 if `whole` is 0.
@@ -415,7 +415,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "used_memory_rss_human": human(rss);
         "used_memory_peak": memory.peak;
         "used_memory_peak_human": human(memory.peak);
-        "used_memory_peak_time": server.ext().peak_memory_time;
+        "used_memory_peak_time": server.stats.peak_memory_time;
         "used_memory_peak_perc": format_args!("{:.2}%", memory.peak_percent());
         "used_memory_overhead": memory.overhead;
         "used_memory_startup": memory.startup;
@@ -572,7 +572,7 @@ fn write_persistence(server: &Server, out: &mut String) {
 
 /// Part of the section Persistence, and of the section Sentinel, because a sentinel lacks the former.
 fn write_state_files(server: &Server, out: &mut String) {
-    let reserves = &server.ext().reserves;
+    let reserves = &server.persistence.reserves;
     // A sentinel's save can also fail before the write, when it reads the old file.
     let is_save_failing = server.sentinel.as_ref().is_some_and(|sentinel| sentinel.is_save_failing());
     fields! { out;
@@ -602,15 +602,15 @@ fn write_threads(server: &Server, out: &mut String) {
 }
 
 fn write_stats(server: &Server, out: &mut String) {
-    let audit = server.ext().audit_log.as_ref().map(|log| log.status()).unwrap_or_default();
+    let audit = server.audit_log.as_ref().map(|log| log.status()).unwrap_or_default();
     let leases = &server.keyspace.leases;
     let stats = &server.stats;
-    let ext = &server.ext().stats;
+    let ext = &server.stats;
     let keyspace = &server.keyspace.stats;
     let kbps = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
     let slow = server.metrics.commandlog.slow.totals;
     let cycles = stats.cycle_rate.per_second();
-    let exceeded_us = server.eviction.over_since.map_or(0, |since| server.now.mono.since(since));
+    let exceeded_us = server.memory.eviction.over_since.map_or(0, |since| server.now.mono.since(since));
     let tracked = server.tracking.counts();
     let calls =
         |name: &str| server.commands.lookup(name.as_bytes()).map_or(0, |id| server.commands.entry(id).stats.calls);
@@ -714,7 +714,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "acl_access_denied_channel": stats.acl_access_denied.channel;
         "acl_access_denied_tls_cert": stats.acl_access_denied.tls_cert;
         "acl_access_denied_db": stats.acl_access_denied.database;
-        "audit_log_enabled": u8::from(server.ext().audit_log.is_some());
+        "audit_log_enabled": u8::from(server.audit_log.is_some());
         "audit_log_events": audit.events;
         "audit_log_dropped_events": audit.dropped_events;
         "audit_log_pending_bytes": audit.pending_bytes;
@@ -867,7 +867,7 @@ fn write_keyspace(server: &Server, out: &mut String) {
 fn write_debug(server: &Server, out: &mut String) {
     let stats = &server.stats;
     fields! { out;
-        "eventloop_duration_aof_sum": server.ext().stats.aof_write_us;
+        "eventloop_duration_aof_sum": server.stats.aof_write_us;
         "eventloop_duration_cron_sum": stats.eventloop_duration_cron_sum_us;
         "eventloop_duration_max": stats.eventloop_duration_max_us;
         "eventloop_cmd_per_cycle_max": stats.eventloop_cmd_per_cycle_max;

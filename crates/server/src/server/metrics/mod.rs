@@ -16,7 +16,7 @@ mod sync_replication_info;
 
 use crate::base::time::Now;
 use crate::config::Config;
-use crate::server::ext::ServerExt;
+use crate::keyspace::size_histograms::SizeHistograms;
 
 /// Statistics about commands and events, in addition to the plain counters in `stats`.
 pub struct Metrics {
@@ -27,8 +27,9 @@ pub struct Metrics {
     pub hotkeys: hotkeys::HotKeys,
     /// Resource usage per slot.
     pub slot_stats: slot_stats::SlotStats,
-    /// See `Server::ext`.
-    pub(crate) ext: ServerExt,
+    /// With the number of flushes before they were counted.
+    pub(crate) size_histograms: (u64, SizeHistograms),
+    pub(crate) process_sample: Option<process_sample::ProcessSample>,
 }
 
 impl Metrics {
@@ -39,7 +40,8 @@ impl Metrics {
             latency: Default::default(),
             hotkeys: hotkeys::HotKeys::new(seed),
             slot_stats: Default::default(),
-            ext: Default::default(),
+            size_histograms: Default::default(),
+            process_sample: None,
         }
     }
 

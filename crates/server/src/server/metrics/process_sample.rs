@@ -25,12 +25,12 @@ impl ProcessSample {
         let is_current = |last: &ProcessSample| {
             at.since(last.at) < AGE_MAX_US && used_memory.abs_diff(last.used_memory) < CHANGE_BYTES_MAX
         };
-        let sample = server.ext().process_sample.filter(is_current).unwrap_or_else(|| ProcessSample {
+        let sample = server.metrics.process_sample.filter(is_current).unwrap_or_else(|| ProcessSample {
             process: server.host.process_facts(),
             allocator: AllocatorStats::for_info(),
             at,
             used_memory,
         });
-        *server.ext_mut().process_sample.insert(sample)
+        *server.metrics.process_sample.insert(sample)
     }
 }

@@ -148,7 +148,7 @@ fn write_compression(server: &Server, out: &mut String) {
 
 /// Lists the replicas that cannot sync, because they lack features that the data use.
 fn write_lockouts(server: &Server, out: &mut String) {
-    let lockouts = &server.ext().older_replicas.lockouts;
+    let lockouts = &server.replication_state.older_replicas.lockouts;
     fields! { out; "locked_out_replicas": lockouts.len(); }
     for (index, Lockout { ip, port, features, .. }) in lockouts.iter().enumerate() {
         let _ = write!(out, "locked_out_replica{index}:ip={ip},port={port},features={features}\r\n");

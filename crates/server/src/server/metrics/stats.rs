@@ -156,6 +156,17 @@ pub struct Stats {
     /// Largest input and output buffers of clients since the statistics were reset.
     pub client_recent_max_input_buffer: usize,
     pub client_recent_max_output_buffer: usize,
+    pub repl_input_rate: Rate,
+    pub repl_output_rate: Rate,
+    pub expired_keys_active: u64,
+    pub expired_subkeys_active: u64,
+    /// The turns that executed input, the time slices in which clients did so, and the requests in those.
+    pub input_turns: u64,
+    pub input_slices: u64,
+    pub input_requests: u64,
+    pub(crate) aof_write_us: u64,
+    /// The Unix time in seconds at which `peak_memory` last rose.
+    pub(crate) peak_memory_time: i64,
 }
 
 impl Stats {
@@ -163,7 +174,12 @@ impl Stats {
     pub fn reset(&mut self) {
         let cleared = |thread: &IoThreadStats| IoThreadStats { clients: thread.clients, ..IoThreadStats::default() };
         let io_threads = self.io_threads.iter().map(cleared).collect();
-        *self = Stats { peak_memory: self.peak_memory, io_threads, ..Stats::default() };
+        *self = Stats {
+            peak_memory: self.peak_memory,
+            peak_memory_time: self.peak_memory_time,
+            io_threads,
+            ..Stats::default()
+        };
     }
 
     /// The mean duration of the latest turns, in microseconds.

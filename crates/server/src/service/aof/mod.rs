@@ -232,7 +232,7 @@ fn open_last_incremental(
 pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
-    let has_waiting_replies = !server.held.is_empty() && aof.holds_replies;
+    let has_waiting_replies = !server.waiters.held.is_empty() && aof.holds_replies;
     let was_requested_in_this_turn = aof.syncing_since == Some(now);
     if !has_waiting_replies || !was_requested_in_this_turn {
         return false;
@@ -299,9 +299,9 @@ fn may_buffer_grow(server: &Server) -> bool {
 /// Writes the buffered commands to the open incremental file, and requests an fsync if one is due.
 pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let now = server.now.mono;
-    let waiting_clients = server.held.len();
+    let waiting_clients = server.waiters.held.len();
     let policy = server.config.appendfsync;
-    let mut forced_at = server.ext().aof_write_forced_at;
+    let mut forced_at = server.persistence.aof_write_forced_at;
     let may_buffer_grow = may_buffer_grow(server);
     let aof = &mut server.persistence.aof;
     // No file is open, or the open file was abandoned after `Trust::Lost`.
@@ -345,7 +345,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let start_us = server.host.mono_us();
     let result = writer.write();
     let write_us = server.host.mono_us().saturating_sub(start_us);
-    server.ext_mut().aof_write_forced_at = forced_at;
+    server.persistence.aof_write_forced_at = forced_at;
     record_write_latency(server, write_us);
     match result {
         Ok(()) => {
@@ -371,7 +371,7 @@ fn record_write_latency(server: &mut Server, write_us: u64) {
     } else {
         "aof-write-alone"
     };
-    server.ext_mut().stats.aof_write_us += write_us;
+    server.stats.aof_write_us += write_us;
     server.metrics.note_latency(&server.config, server.now, event, write_us / 1000);
     server.metrics.note_latency(&server.config, server.now, "aof-write", write_us / 1000);
 }
@@ -531,7 +531,7 @@ fn finish_sync(server: &mut Server) {
     }
     let sync_us = server.now.mono.since(since);
     server.metrics.note_latency(&server.config, server.now, "aof-fsync-always", sync_us / 1000);
-    let expected_clients = server.held.len();
+    let expected_clients = server.waiters.held.len();
     let delay_us = (sync_us / GROUP_COMMIT_DIVISOR).min(GROUP_COMMIT_DELAY_US_MAX);
     let deadline = server.now.mono.plus_us(delay_us);
     aof.gathering = (expected_clients, deadline);

@@ -47,7 +47,7 @@ pub fn readiness(server: &Server) -> Readiness {
         } else {
             None
         },
-        is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
+        is_shutting_down: server.shutdown.signaled.is_some() || server.shutdown.wait.is_some(),
         durability: durability(&server.config),
         is_not_durable: persistence.is_failing()
             || persistence.aof.state == AofState::WaitRewrite

@@ -184,7 +184,7 @@ pub fn wake(server: &mut Server) {
             Ok(is_claim) => {
                 change_wait(server, change.client, TimeoutReply::NodesSaved);
                 if is_claim {
-                    server.awaiting_nodes_conf.push_back((None, change.client));
+                    server.waiters.awaiting_nodes_conf.push_back((None, change.client));
                 } else {
                     unblock_client(server, change.client, None);
                 }

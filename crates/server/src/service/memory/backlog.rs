@@ -53,7 +53,7 @@ pub(super) fn regulate(server: &mut Server) {
     }
     server.memory.update_gate();
     if has_ended {
-        backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.unblocked);
+        backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.waiters.unblocked);
     }
 }
 

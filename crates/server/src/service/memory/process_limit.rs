@@ -191,7 +191,7 @@ fn publish(server: &mut Server, reading: &Reading, decision: &Decision) {
     memory.probe_above_sent = server.stats.total_net_output_bytes + decision.probe_after_sent as u64;
     reply_spill::configure(server, decision.margin);
     server.memory.pressure.copy_shortfall = server.copy_shortfall();
-    server.eviction.safe_below = server.eviction.safe_below.min(server.memory.certainly_safe_bytes());
+    server.memory.eviction.safe_below = server.memory.eviction.safe_below.min(server.memory.certainly_safe_bytes());
     server.keyspace.allow_snapshot_growth(decision.snapshot_growth_max);
     uploads::set_room(server, decision.upload_free_bytes);
     accumulation::regulate(server);

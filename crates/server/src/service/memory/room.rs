@@ -14,7 +14,7 @@ pub(super) fn regulate(server: &mut Server) {
     server.memory.awaits_room = lacks_room;
     server.memory.update_gate();
     if has_ended {
-        backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.unblocked);
+        backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.waiters.unblocked);
         uploads::resume_admitted(server);
     }
     uploads::admit_waiting(server);

@@ -122,7 +122,7 @@ fn resume(server: &mut Server, id: ClientId) {
     };
     client.last_interaction = server.now.mono;
     server.memory.uploads.excuse(server.now.mono, id);
-    server.unblocked.push(id);
+    server.waiters.unblocked.push(id);
 }
 
 /// Closes the clients whose uploads have stalled, if others wait for their room.

@@ -33,7 +33,7 @@ struct ReadyReplica {
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let end = server.replication.log.end();
-    let mut feeds = std::mem::take(&mut server.ext_mut().access_feeds);
+    let mut feeds = std::mem::take(&mut server.replication_state.access_feeds);
     if !is_wanted(server) {
         // The feeds are dropped, so their scans start over if hints are wanted again.
         return;
@@ -68,12 +68,12 @@ pub fn cron(server: &mut Server) {
         feed.awaits_ack = send_batch(server, &mut feed.scan, link);
         feed.charge = Some(server.keyspace.ledger().charge(Account::Replication, feed.scan.memory_bytes()));
     }
-    server.ext_mut().access_feeds = feeds;
+    server.replication_state.access_feeds = feeds;
 }
 
 /// Handles `REPLCONF access-ack` on the acknowledgement link `link`.
 pub fn handle_ack(server: &mut Server, link: ClientId) {
-    let feeds = server.ext_mut().access_feeds.values_mut();
+    let feeds = server.replication_state.access_feeds.values_mut();
     for feed in feeds.filter(|feed| feed.link == Some(link.0)) {
         feed.awaits_ack = false;
     }
@@ -82,7 +82,7 @@ pub fn handle_ack(server: &mut Server, link: ClientId) {
 /// Applies a batch that this replica has received on `link`.
 pub(super) fn receive(server: &mut Server, link: LinkId, batch: &[u8]) {
     server.keyspace.now = server.now.unix();
-    let loaded_at = server.ext().loaded_at;
+    let loaded_at = server.persistence.loaded_at;
     // A batch that does not fit this server's policy is acknowledged too.
     let _ = apply_access_hints(&mut server.keyspace, batch, loaded_at);
     let mut bytes = Vec::new();

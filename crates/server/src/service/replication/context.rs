@@ -38,7 +38,7 @@ impl ReplicationContext<'_> {
     pub fn of(server: &mut Server) -> ReplicationContext<'_> {
         ReplicationContext {
             replication: &mut server.replication,
-            sharing: &mut server.sharing,
+            sharing: &mut server.replication_state.sharing,
             clients: &mut server.clients,
             pending_writes: &mut server.pending_writes,
             actions: &mut server.actions,

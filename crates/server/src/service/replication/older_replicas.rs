@@ -43,10 +43,10 @@ pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandEr
     let ip = server.replica_ip(client).to_owned();
     let features = missing.intersection(stored_features(&server.keyspace));
     if features.is_empty() {
-        server.ext_mut().older_replicas.forget_lockout(&ip, port);
+        server.replication_state.older_replicas.forget_lockout(&ip, port);
         return Ok(());
     }
-    server.ext_mut().older_replicas.record_lockout(Lockout { ip, port, features, refused_at: now });
+    server.replication_state.older_replicas.record_lockout(Lockout { ip, port, features, refused_at: now });
     let descriptions: Vec<&str> = features.iter().map(|feature| describe_stored(&server.keyspace, feature)).collect();
     let reason = format!(
         "the data use features that the replica's version lacks ({}). Upgrade the replica; if it runs Redis 8.12 or \
@@ -142,9 +142,9 @@ pub(super) fn update(server: &mut Server) {
             replica.set_missing_features(replica.assess_features(assumed_rdb_version));
         }
     }
-    let mut lockouts = std::mem::take(&mut server.ext_mut().older_replicas.lockouts);
+    let mut lockouts = std::mem::take(&mut server.replication_state.older_replicas.lockouts);
     lockouts.retain(|lockout| is_within_repl_timeout(server, lockout.refused_at));
-    server.ext_mut().older_replicas.lockouts = lockouts;
+    server.replication_state.older_replicas.lockouts = lockouts;
     update_known(server);
 }
 
@@ -152,10 +152,10 @@ pub(super) fn update(server: &mut Server) {
 fn update_known(server: &mut Server) {
     // Replayed writes are never refused.
     if server.replication.master.is_some() || server.persistence.loading.is_some() {
-        server.ext_mut().older_replicas.known.clear();
+        server.replication_state.older_replicas.known.clear();
         return;
     }
-    let mut known = std::mem::take(&mut server.ext_mut().older_replicas.known);
+    let mut known = std::mem::take(&mut server.replication_state.older_replicas.known);
     // This may drop connected replicas too, but the loop adds them again.
     known.retain(|_, replica| may_return(server, replica));
     let replicas = &server.replication.replicas;
@@ -175,7 +175,7 @@ fn update_known(server: &mut Server) {
             known.insert(client, OlderReplica { address, missing, last_connected: server.now.mono });
         }
     }
-    server.ext_mut().older_replicas.known = known;
+    server.replication_state.older_replicas.known = known;
 }
 
 /// Is a disconnected replica still expected? In a cluster it is until all replicas of the shard are connected, and

@@ -46,7 +46,7 @@ pub(crate) fn handle_start(server: &mut Server, report: &LoadReport) {
     let expected_replicas = group.map_or(0, |group| group.promotable_replicas);
     if expected_replicas > 0 {
         // The replicas may return before the sentinels.
-        server.ext_mut().sentinel_group.note_russet_sentinel(now);
+        server.replication_state.sentinel_group.note_russet_sentinel(now);
     }
     if server.is_replica() {
         return;
@@ -64,7 +64,7 @@ pub(crate) fn handle_start(server: &mut Server, report: &LoadReport) {
     let last_known = replica::aux_field(report, LAST_KNOWN_FIELD.as_bytes());
     let last_known = last_known.and_then(|line| Position::parse(line.as_bytes())?);
     let torn_offset = last_known.filter(|known| known.replid == crashed_replid).map(|known| ReplOffset(known.offset));
-    server.ext_mut().sentinel_group.comparison = Some(Comparison {
+    server.replication_state.sentinel_group.comparison = Some(Comparison {
         crashed_replid,
         torn_offset,
         expected_replicas,
@@ -79,7 +79,7 @@ pub(crate) fn handle_start(server: &mut Server, report: &LoadReport) {
 /// Notes a sentinel by its request for INFO.
 pub fn note_info_request(server: &mut Server, client: ClientId) {
     let Some(client) = server.clients.get(client) else { return };
-    server.metrics.ext.sentinel_group.note_request(&client.name, server.now.mono);
+    server.replication_state.sentinel_group.note_request(&client.name, server.now.mono);
 }
 
 /// Compares the data of a replica that sends PSYNC for this history and offset.
@@ -93,7 +93,7 @@ pub fn check_psync(
     offset: Option<ReplOffset>,
 ) -> Result<(), CommandError> {
     advance(server);
-    let Some(comparison) = &server.ext().sentinel_group.comparison else { return Ok(()) };
+    let Some(comparison) = &server.replication_state.sentinel_group.comparison else { return Ok(()) };
     let Some(offers) = server.replication.replicas.get(client.0).map(|replica| replica.offers) else { return Ok(()) };
     let now = server.now.mono;
     let name = master::name_of(&server.replication, &server.clients, client.0);
@@ -136,7 +136,7 @@ fn continues_data(server: &Server, comparison: &Comparison, replid: &str, offset
 }
 
 fn note_compared(server: &mut Server, replica: String) {
-    let Some(comparison) = &mut server.ext_mut().sentinel_group.comparison else { return };
+    let Some(comparison) = &mut server.replication_state.sentinel_group.comparison else { return };
     if comparison.stage != Stage::Waiting {
         return;
     }
@@ -149,7 +149,7 @@ fn note_compared(server: &mut Server, replica: String) {
 
 /// Leaves a stage whose time is up, or that a write has ended. Called by cron.
 pub fn advance(server: &mut Server) {
-    let Some(comparison) = &server.ext().sentinel_group.comparison else { return };
+    let Some(comparison) = &server.replication_state.sentinel_group.comparison else { return };
     let now = server.now.mono;
     let age_us = now.since(comparison.began_at);
     match comparison.stage {
@@ -167,7 +167,7 @@ pub fn advance(server: &mut Server) {
 }
 
 fn enter(server: &mut Server, stage: Stage) {
-    let Some(comparison) = &mut server.ext_mut().sentinel_group.comparison else { return };
+    let Some(comparison) = &mut server.replication_state.sentinel_group.comparison else { return };
     comparison.stage = stage;
     let ends_at = match stage {
         Stage::Waiting => comparison.began_at.plus_us(WAIT_US),
@@ -182,14 +182,14 @@ fn enter(server: &mut Server, stage: Stage) {
 }
 
 fn end(server: &mut Server) {
-    server.ext_mut().sentinel_group.comparison = None;
+    server.replication_state.sentinel_group.comparison = None;
     server.end_pause_of(PauseCause::Restart);
 }
 
 /// Called when this server becomes a replica.
 pub(super) fn handle_demotion(server: &mut Server) {
     server.replication.start_position = None;
-    server.ext_mut().sentinel_group.handle_demotion();
+    server.replication_state.sentinel_group.handle_demotion();
     server.end_pause_of(PauseCause::Restart);
 }
 
@@ -197,7 +197,7 @@ pub(super) fn handle_demotion(server: &mut Server) {
 pub(crate) fn promotable_replicas(server: &mut Server) -> usize {
     let now = server.now.mono;
     let has_files = server.config.appendonly || !server.config.save.0.is_empty();
-    let is_supervised = server.ext().sentinel_group.has_only_russet_sentinels(now);
+    let is_supervised = server.replication_state.sentinel_group.has_only_russet_sentinels(now);
     if !has_files || !is_supervised || server.is_replica() || server.has_in_sync_set() {
         return 0;
     }
@@ -205,13 +205,13 @@ pub(crate) fn promotable_replicas(server: &mut Server) -> usize {
     let promotable = replicas.filter(|(_, replica)| replica.is_attached() && replica.offers.replaces_stale);
     let connected =
         promotable.map(|(client, _)| master::name_of(&server.replication, &server.clients, client)).collect();
-    let group = &mut server.ext_mut().sentinel_group;
+    let group = &mut server.replication_state.sentinel_group;
     let expected = group.comparison.as_ref().map_or(0, |comparison| comparison.expected_replicas);
     group.count_replicas(connected, now).max(expected)
 }
 
 /// The last replication ID of the crashed process, while this master has not been open for writes since.
 pub(crate) fn unsettled_replid(server: &Server) -> Option<&str> {
-    let comparison = server.ext().sentinel_group.comparison.as_ref()?;
+    let comparison = server.replication_state.sentinel_group.comparison.as_ref()?;
     (comparison.stage != Stage::Open).then_some(&comparison.crashed_replid)
 }

@@ -43,13 +43,13 @@ impl SyncContext<'_> {
             rng: &mut server.rng,
             replication: &mut server.replication,
             persistence: &server.persistence,
-            reserves: &server.metrics.ext.reserves,
+            reserves: &server.persistence.reserves,
             propagation: &server.propagation,
             clients: &server.clients,
             config: &server.config,
             identity: &server.identity,
             debug: &server.debug,
-            shutdown_wait: &server.shutdown_wait,
+            shutdown_wait: &server.shutdown.wait,
             now: server.now,
         }
     }

@@ -43,7 +43,7 @@ impl SearchContext<'_> {
             acl: &server.acl,
             commands: &server.commands,
             migrations: &server.migrations,
-            older_replicas: &server.metrics.ext.older_replicas,
+            older_replicas: &server.replication_state.older_replicas,
             host: &*server.host,
             config: &server.config,
             now: server.now,

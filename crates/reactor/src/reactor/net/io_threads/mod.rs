@@ -161,7 +161,7 @@ impl MainLoop {
                 server.keyspace.ledger(),
             )?);
             server.stats.io_threads.push(Default::default());
-            server.pooled_bytes += worker::BUFFER_BYTES;
+            server.memory.pooled_bytes += worker::BUFFER_BYTES;
         }
         if count > 1 {
             log::notice(&format!("Threaded I/O is enabled: {count} threads, including the main thread"));
@@ -205,7 +205,7 @@ impl MainLoop {
                 output.copied.shrink_to(COPIED_BYTES_KEPT);
                 output.chunks.shrink_to(INSTRUCTIONS_KEPT);
                 outbound.instructions.shrink_to(INSTRUCTIONS_KEPT);
-                outbound.count_as_pooled(&mut self.node.server.pooled_bytes);
+                outbound.count_as_pooled(&mut self.node.server.memory.pooled_bytes);
                 self.io.threads[thread].spare.push_back(outbound);
             }
         }
@@ -222,7 +222,7 @@ impl MainLoop {
     fn submit_instructions(&mut self) {
         self.resume_reading();
         for thread in &mut self.io.threads {
-            thread.submit(&mut self.node.server.pooled_bytes);
+            thread.submit(&mut self.node.server.memory.pooled_bytes);
         }
     }
 
@@ -233,7 +233,7 @@ impl MainLoop {
         for thread in &mut self.io.threads {
             thread.next.is_last = true;
             loop {
-                thread.submit(&mut self.node.server.pooled_bytes);
+                thread.submit(&mut self.node.server.memory.pooled_bytes);
                 match thread.from_thread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                     Ok(Message::Outbound(outbound)) if !outbound.is_last => thread.spare.push_back(outbound),
                     Ok(Message::Inbound(_)) => {}

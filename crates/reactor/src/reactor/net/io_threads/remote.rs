@@ -205,7 +205,7 @@ impl MainLoop {
             }
             return false;
         }
-        let is_batch_full = outbound.output.copied.len() >= COPIED_BYTES_MAX && !server.is_over;
+        let is_batch_full = outbound.output.copied.len() >= COPIED_BYTES_MAX && !server.shutdown.is_over;
         let in_flight = client.bytes_in_flight;
         let mut borrowed = 0;
         if in_flight < window {
@@ -309,7 +309,7 @@ impl Remote {
 fn window_bytes(server: &Server) -> usize {
     let holds_many = || server.keyspace.ledger().bytes_of(Account::ClientOutput) > server.working_allowance() / 8;
     match time_share::stretch(server) as usize {
-        _ if server.is_over => WINDOW_BYTES * SHUTDOWN_WRITES_MAX as usize,
+        _ if server.shutdown.is_over => WINDOW_BYTES * SHUTDOWN_WRITES_MAX as usize,
         stretch if stretch > 1 && !holds_many() => WINDOW_BYTES * stretch,
         _ => WINDOW_BYTES,
     }

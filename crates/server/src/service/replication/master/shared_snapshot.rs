@@ -85,7 +85,10 @@ struct SnapshotPlan {
 
 /// Starts a snapshot for waiting replicas, once no other snapshot is running and `repl-diskless-sync-delay` has passed.
 pub fn begin_snapshot(server: &mut Server) {
-    if server.replication.replicas.is_empty() || server.sharing.is_some() || server.persistence.loading.is_some() {
+    if server.replication.replicas.is_empty()
+        || server.replication_state.sharing.is_some()
+        || server.persistence.loading.is_some()
+    {
         return;
     }
     if waiting_replicas(&server.replication).next().is_none() {
@@ -114,7 +117,7 @@ fn plan_snapshot(server: &Server, waiting: &[&Replica]) -> Option<SnapshotPlan> 
     let waiting_since = waiting.iter().map(|replica| replica.ack_at).min()?;
     // Tools that need the snapshot's length get it at once, as from Redis.
     let all_accept_eof_mark = waiting.iter().all(|replica| replica.capa_eof);
-    let is_streamed = config.repl_diskless_sync && server.shutdown_wait.is_none() && all_accept_eof_mark;
+    let is_streamed = config.repl_diskless_sync && server.shutdown.wait.is_none() && all_accept_eof_mark;
     let is_delayed = is_streamed && !is_urgent(server, waiting);
     let delay_us = if is_delayed { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
     let replicas_max = config.repl_diskless_sync_max_replicas;
@@ -207,7 +210,7 @@ fn start_snapshot(server: &mut Server, plan: SnapshotPlan) {
         return;
     }
     let eof_mark = server.rng.hex_digits(40);
-    server.sharing = Some(Sharing { spool, mark: eof_mark, is_whole: false });
+    server.replication_state.sharing = Some(Sharing { spool, mark: eof_mark, is_whole: false });
     begin_transfers(server, &plan);
 }
 
@@ -334,7 +337,8 @@ fn began_empty(server: &Server) -> String {
 
 /// Collects the snapshot job's new output and passes it to the replicas.
 pub fn share(server: &mut Server) {
-    let Server { sharing: Some(sharing), replication, .. } = server else { return };
+    let Some(sharing) = &mut server.replication_state.sharing else { return };
+    let replication = &server.replication;
     let len_before = sharing.spool.len;
     sharing.spool.receive();
     let readers = replication.replicas.iter().filter_map(|(_, replica)| match &replica.stage {

@@ -26,7 +26,7 @@ pub fn expire_own_keys(server: &mut Server) {
         let removed_count = expire_batch(&mut server.replication, &mut server.keyspace, server.now.unix());
         deliver::after_command(server);
         let has_more = removed_count >= REMOVED_MIN;
-        server.ext_mut().has_own_expired_keys = has_more;
+        server.replication_state.has_own_expired_keys = has_more;
         if !has_more || server.host.mono_us() >= until {
             return;
         }
@@ -36,7 +36,7 @@ pub fn expire_own_keys(server: &mut Server) {
 /// Must `expire_own_keys` continue in the next turn?
 #[inline]
 pub fn has_own_expired_keys(server: &Server) -> bool {
-    server.ext().has_own_expired_keys
+    server.replication_state.has_own_expired_keys
 }
 
 /// Checks one batch of keys. Returns how many of them need no further checks.

@@ -2,7 +2,7 @@
 //! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
 use crate::base::account::Account;
-use crate::server::ext::StreamHold;
+use crate::server::replication_state::StreamHold;
 use crate::server::{ClientIndex, Server};
 
 /// The longest time for which received commands are held back, in microseconds.
@@ -19,15 +19,15 @@ pub(super) fn holds_stream(server: &mut Server, buffered_bytes: usize) -> bool {
     let now = server.now.mono;
     let timeout_us = server.config.sync_replication_timeout as u64 * 1000;
     let until = now.plus_us(HOLD_US_MAX.min(timeout_us / TIMEOUT_DIVISOR));
-    let ext = server.ext_mut();
-    ext.has_held_commands = true;
-    let hold = ext.stream_hold.get_or_insert(StreamHold { until, bytes: buffered_bytes });
+    let state = &mut server.replication_state;
+    state.has_held_commands = true;
+    let hold = state.stream_hold.get_or_insert(StreamHold { until, bytes: buffered_bytes });
     now < hold.until
 }
 
 /// Will the next turn probably hold the stream back too? The event loop polls while writers wait.
 pub(super) fn is_holding(server: &Server) -> bool {
-    let is_within_hold = server.ext().stream_hold.is_some_and(|hold| server.now.mono < hold.until);
+    let is_within_hold = server.replication_state.stream_hold.is_some_and(|hold| server.now.mono < hold.until);
     let is_waiting = server.memory.awaits_room || awaits_snapshot(server);
     is_within_hold && is_waiting && !is_master_being_replaced(server)
 }
@@ -43,7 +43,7 @@ pub(super) fn note_applied(hold: &mut Option<StreamHold>, applied_bytes: usize) 
 
 /// May the stream's buffer have commands that were held back?
 pub(super) fn may_have_held(server: &Server) -> bool {
-    awaits_memory(server) || server.ext().has_held_commands
+    awaits_memory(server) || server.replication_state.has_held_commands
 }
 
 /// May a client's next request, with the command `name`, promote this replica?

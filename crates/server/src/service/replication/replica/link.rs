@@ -44,7 +44,7 @@ pub fn reconnect_now(server: &mut Server) {
 pub(crate) fn connect_if_due(server: &mut Server) {
     // Do not connect while shutting down. A master that the sentinels replaced during its shutdown is ahead of its
     // successor, and would start a full sync.
-    if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
+    if server.shutdown.wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
         return;
     }
     // The data from the previous run must be loaded first. A replica that dropped the link because it could not persist

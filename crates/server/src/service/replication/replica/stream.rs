@@ -64,8 +64,8 @@ pub fn apply(server: &mut Server) {
     if !is_held(server) {
         apply_stream(server);
     }
-    if server.ext().has_held_commands && !has_unapplied(server) {
-        server.ext_mut().has_held_commands = false;
+    if server.replication_state.has_held_commands && !has_unapplied(server) {
+        server.replication_state.has_held_commands = false;
     }
     repair_if_needed(server);
     // The handling of a closed link is deferred until its buffered commands have been executed.
@@ -92,7 +92,7 @@ pub fn apply_held(server: &mut Server) {
     if !hold::may_have_held(server) || server.scripting.parked.is_some() {
         return;
     }
-    while !server.is_over {
+    while !server.shutdown.is_over {
         let offset = server.replication.offset();
         decode_frames(server);
         apply_stream(server);
@@ -164,7 +164,7 @@ fn apply_stream(server: &mut Server) {
     }
     move_to_log(&mut stream, slice.end_position, &mut server.replication.log);
     server.replication.is_applying = false;
-    hold::note_applied(&mut server.ext_mut().stream_hold, slice.end_position - start_position);
+    hold::note_applied(&mut server.replication_state.stream_hold, slice.end_position - start_position);
     // Put the buffer back only if its link is still current, because a new link starts a new stream.
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
         master.stream = stream;
