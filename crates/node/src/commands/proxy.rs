@@ -95,11 +95,9 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     permission::log_in(cx.server, cx.client, user);
     let has_succeeded = true;
     audit::note_login(cx.server, cx.client, "proxy-link", user, has_succeeded);
-    if has("MESSAGES")
-        && let Some(index) = cx.server.clients.index_of(cx.client)
-        && let Some(ext) = cx.server.clients.ext_mut(index)
-    {
-        ext.returns_messages = true;
+    if has("MESSAGES") {
+        let client = cx.client();
+        client.flags = client.flags.or(ClientFlags::RETURNS_MESSAGES);
     }
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -137,11 +135,10 @@ const FOR: Command = Command {
         ..SUBCOMMAND
     },
     handler: Handler::Server(|cx| {
-        if cx.client().flags.has(ClientFlags::PROXY_LINK)
-            && let Some(index) = cx.server.clients.index_of(cx.client)
-            && let Some(ext) = cx.server.clients.ext_mut(index)
-        {
-            ext.application = (format!("{}:0", shown(cx.argv[2])), shown(cx.argv[3]).to_string().into_bytes());
+        if cx.client().flags.has(ClientFlags::PROXY_LINK) {
+            let address = format!("{}:0", shown(cx.argv[2]));
+            let name = shown(cx.argv[3]).to_string().into_bytes();
+            cx.client().rare_mut().application = (address, name);
         }
         change_guard(cx, |_| ())
     }),

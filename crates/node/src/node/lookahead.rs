@@ -21,8 +21,8 @@ impl Node {
     /// executed. Only the process's memory limit overrides this. Returns whether the pause was lifted.
     #[cold]
     pub(super) fn look_ahead(&mut self, index: ClientIndex) -> bool {
-        let reads_end = self.server.clients.ext(index).map_or(0, |ext| ext.reads_end);
         let Some(client) = self.server.clients.at(index) else { return false };
+        let reads_end = client.rare().map_or(0, |rare| rare.reads_end);
         let executed = client.net_input_bytes.saturating_sub(client.query_bytes() as u64);
         if !client.flags.has(ClientFlags::OUTPUT_PAUSED) {
             if executed > reads_end {
@@ -35,10 +35,8 @@ impl Node {
             true => (client.query_bytes() - 1, true),
             false => self.skip_reads(index, reads_end.saturating_sub(executed) as usize),
         };
-        if let Some(ext) = self.server.clients.ext_mut(index) {
-            ext.reads_end = executed + read_bytes as u64;
-        }
         let Some(client) = self.server.clients.at(index) else { return false };
+        client.rare_mut().reads_end = executed + read_bytes as u64;
         if !has_write {
             client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
             self.server.stats.client_output_pauses += u64::from(read_bytes > 0 && reads_end <= executed);

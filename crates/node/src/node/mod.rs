@@ -40,8 +40,8 @@ use crate::server::client::wake::{self, wake_found, wake_freed};
 use crate::server::metrics::Metrics;
 use crate::server::proxy::{Proxy, handlers};
 use crate::server::{
-    Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Eviction,
-    Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
+    Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Identity,
+    Pause, Propagation, Server, ShutdownRequest, Stats, permission,
 };
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, replica};

@@ -69,7 +69,9 @@ pub(super) enum Called {
 /// and the AOF would apply it to their old values.
 #[cold]
 fn instead_of_hiding(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<OnDue> {
-    if server.config.import_mode && server.clients.ext(index).is_some_and(|ext| ext.is_import_source) {
+    if server.config.import_mode
+        && server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::IMPORT_SOURCE))
+    {
         return Some(OnDue::Ignore);
     }
     let deletes = !server.may_delete_nothing()

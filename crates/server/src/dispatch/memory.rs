@@ -541,8 +541,8 @@ pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: Cli
     clients.recount(index);
     // `detached_bytes` is the output that an I/O thread is sending. Its `borrowed` part only refers to the values of
     // keys, and takes no memory of its own, so it is subtracted.
-    let borrowed = clients.ext(index).map_or(0, |ext| ext.borrowed_in_flight);
     if let Some(client) = clients.at(index) {
+        let borrowed = client.rare().map_or(0, |rare| rare.borrowed_in_flight);
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() - borrowed.min(client.detached_bytes()) };
         *client_memory = *client_memory + bytes - client.counted_memory;
         client.counted_memory = bytes;

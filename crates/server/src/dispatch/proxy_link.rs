@@ -86,7 +86,7 @@ pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandI
 /// PUBLISH. Within a transaction, the reply to EXEC has already begun, so the message is an attribute, not a push.
 pub(super) fn return_message(server: &Server, running: &mut Running, id: CommandId, argv: &[&[u8]]) -> Option<Vec<u8>> {
     if server.commands.entry(id).full_name != "publish"
-        || !server.clients.ext(server.clients.index_of(running.client)?)?.returns_messages
+        || !server.clients.get(running.client)?.flags.has(ClientFlags::RETURNS_MESSAGES)
     {
         return None;
     }

@@ -127,7 +127,7 @@ pub(super) fn log_command(
     values: [Option<u64>; 3],
 ) {
     let Some(client) = clients.get_at(index) else { return };
-    let application = clients.ext(index).map(|ext| &ext.application).filter(|(addr, _)| !addr.is_empty());
+    let application = client.rare().map(|rare| &rare.application).filter(|(addr, _)| !addr.is_empty());
     let (addr, name) = application.map_or((&client.addr, &client.name), |(addr, name)| (addr, name));
     let time = now.unix().seconds();
 

@@ -378,8 +378,8 @@ fn are_permitted(acl: &Acl, all: &Subscriptions) -> bool {
 
 /// Whether the user who made this client a monitor still exists, and may run MONITOR.
 fn may_keep_monitoring(server: &Server, id: ClientId) -> bool {
-    let ext = server.clients.index_of(id).and_then(|index| server.clients.ext(index));
-    let Some(owner) = ext.and_then(|ext| server.acl.user(&ext.monitor_owner)) else { return false };
+    let rare = server.clients.get(id).and_then(|client| client.rare());
+    let Some(owner) = rare.and_then(|rare| server.acl.user(&rare.monitor_owner)) else { return false };
     let monitor = server.acl.catalog.find(b"monitor");
     monitor.is_some_and(|command| owner.check(&Request { command, ..Request::default() }).is_ok())
 }

@@ -393,9 +393,8 @@ fn client_import_source(cx: &mut ServerContext<'_>) -> CommandResult {
     if is_on && !cx.server.config.import_mode {
         return Err(CommandError::err("Server is not in import mode"));
     }
-    if let Some(ext) = cx.server.clients.index_of(cx.client).and_then(|index| cx.server.clients.ext_mut(index)) {
-        ext.is_import_source = is_on;
-    }
+    let flags = &mut cx.client().flags;
+    *flags = if is_on { flags.or(ClientFlags::IMPORT_SOURCE) } else { flags.without(ClientFlags::IMPORT_SOURCE) };
     cx.reply.ok();
     Ok(Outcome::Done)
 }

@@ -299,11 +299,6 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = cx.client;
     if let Some(index) = cx.server.clients.index_of(id) {
         transaction::discard(cx.server, index);
-        if cx.server.clients.ext(index).is_some()
-            && let Some(ext) = cx.server.clients.ext_mut(index)
-        {
-            ext.is_import_source = false;
-        }
     }
     cx.server.monitors.retain(|&monitor| monitor != id);
     pubsub::unsubscribe_from_all(&mut cx.server.clients, &mut cx.server.pubsub, id);
@@ -319,6 +314,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
         ClientFlags::NO_TOUCH,
         ClientFlags::ASYNC_REPLICATION,
         ClientFlags::READONLY,
+        ClientFlags::IMPORT_SOURCE,
     ];
     client.flags = gone.into_iter().fold(client.flags, ClientFlags::without);
     let fresh = Client::default();

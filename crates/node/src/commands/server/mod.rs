@@ -138,13 +138,8 @@ fn monitor(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let client = cx.client();
     client.flags = client.flags.or(ClientFlags::MONITOR);
+    client.rare_mut().monitor_owner = client.user.clone();
     let id = cx.client;
-    let owner = cx.client().user.clone();
-    if let Some(index) = cx.server.clients.index_of(id)
-        && let Some(ext) = cx.server.clients.ext_mut(index)
-    {
-        ext.monitor_owner = owner;
-    }
     cx.server.monitors.push(id);
     cx.reply.ok();
     Ok(Outcome::Done)

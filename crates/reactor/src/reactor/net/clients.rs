@@ -466,7 +466,8 @@ impl MainLoop {
             self.close_remote(index, id);
             return;
         };
-        let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
+        let must_reset =
+            self.node.server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MUST_RESET));
         connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));
         connection.send_close_notify();
         // An error is ignored, because closing the socket deregisters it in any case.

@@ -144,7 +144,7 @@ fn command_record(
 fn client_record(server: &Server, index: ClientIndex, id: CommandId, context: Context) -> Option<Record> {
     server.audit_log.as_ref()?;
     let client = server.clients.get_at(index)?;
-    let proxied_for = server.clients.ext(index).map(|ext| &ext.application.0).filter(|address| !address.is_empty());
+    let proxied_for = client.rare().map(|rare| &rare.application.0).filter(|address| !address.is_empty());
     Some(Record {
         proxied_for: proxied_for.map(|address| record::text(address.as_bytes())),
         user: Some(commands::user_name(&client.user)),

@@ -2,7 +2,7 @@
 //! own measure of their size. Deliberately absent: `client-output-buffer-limit` (`output`), which frees no shared budget.
 
 use crate::base::log;
-use crate::server::{ClientId, Server};
+use crate::server::{ClientFlags, ClientId, Server};
 
 /// Why a client is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ fn discard_send_buffer(server: &mut Server, id: ClientId) {
     let has_unsent_output = server.clients.get(id).is_some_and(|client| !client.out.is_empty());
     if has_unsent_output
         && server.memory.pressure.socket_bytes > 0
-        && let Some(ext) = server.clients.index_of(id).and_then(|index| server.clients.ext_mut(index))
+        && let Some(client) = server.clients.get_mut(id)
     {
-        ext.must_reset = true;
+        client.flags = client.flags.or(ClientFlags::MUST_RESET);
     }
 }

@@ -33,12 +33,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
         .map_or((0, 0, 0), |all| (all.channels.len(), all.patterns.len(), all.shard_channels.len()));
     let text = String::from_utf8_lossy;
     let mut letters = flag_letters(client);
-    if server
-        .clients
-        .index_of(client.id)
-        .and_then(|index| server.clients.ext(index))
-        .is_some_and(|ext| ext.is_import_source)
-    {
+    if client.flags.has(ClientFlags::IMPORT_SOURCE) {
         letters = letters.replace('N', "") + "I";
     }
     let list_bytes = client.out.limited_bytes();

@@ -4,7 +4,6 @@
 pub mod blocking;
 pub(crate) mod closing;
 pub mod describe;
-pub(crate) mod ext;
 pub mod fieldset;
 mod identity;
 mod input;
@@ -12,6 +11,7 @@ pub mod messages;
 pub(crate) mod output;
 pub(super) mod pause;
 mod queued;
+pub mod rare;
 mod stalled;
 pub mod tracking;
 pub mod transaction;
@@ -35,10 +35,10 @@ use super::overload::{Consumption, UserIndex};
 use super::table::CommandId;
 use super::workers::Prepared;
 use blocking::Blocked;
-use ext::ClientExt;
 use fieldset::Fieldsets;
 pub use input::Partial;
 pub use queued::{Queued, QueuedRead};
+use rare::RareState;
 use tracking::TrackingOptions;
 pub use usage::ClientUsage;
 use watch::WatchedKey;
@@ -122,6 +122,15 @@ bits! {
         TRUSTED_LINK = 48;
         /// The internal client that replays the commands of a file.
         LOADER = 49;
+        /// The client is being closed to free its socket buffers. That needs a TCP reset, because after a plain close the
+        /// kernel keeps the unsent bytes.
+        MUST_RESET = 50;
+        /// The scripts of this proxy link return their messages to the proxy, which publishes them.
+        RETURNS_MESSAGES = 51;
+        /// `CLIENT IMPORT-SOURCE`: in `import-mode`, the client sees expired keys.
+        IMPORT_SOURCE = 52;
+        /// The long arguments of the current request are discarded, because they could never fit.
+        OVERSIZED_REQUEST = 53;
     }
 }
 
@@ -161,7 +170,7 @@ pub struct MultiState {
     pub allocated: usize,
 }
 
-/// A connection, together with its `ClientExt`.
+/// A connection.
 #[derive(Debug, Default)]
 pub struct Client {
     pub id: ClientId,
@@ -239,6 +248,8 @@ pub struct Client {
     pub buf_peak: usize,
     /// When the measurement of `buf_peak` began.
     pub buf_peak_since: MonoTime,
+    /// See `Client::rare`.
+    pub rare: Option<Box<RareState>>,
 }
 
 impl Client {
@@ -381,8 +392,8 @@ impl Client {
 #[derive(Debug, Default)]
 pub struct Clients {
     by_index: Vec<Option<Box<Client>>>,
-    /// By index too, but only as long as needed.
-    exts: Vec<Option<Box<ClientExt>>>,
+    /// Whether any client can have a `read_progress`. Otherwise cron need not visit them all.
+    watches_readers: bool,
     /// The vacant indexes. The lowest is reused first, so that the tables with an entry per client can shrink.
     free: BTreeSet<ClientIndex>,
     /// The index of each client.
@@ -415,7 +426,6 @@ impl Clients {
     pub fn remove(&mut self, id: ClientId) -> Option<Box<Client>> {
         let index = self.by_id.remove(&id)?;
         self.resume_output(index);
-        self.exts.get_mut(index.as_usize()).and_then(Option::take);
         self.free.insert(index);
         self.by_index[index.as_usize()]
             .take()
@@ -424,7 +434,7 @@ impl Clients {
 
     /// Releases the indexes above the highest one in use. Returns the memory of the tables.
     pub(super) fn shrink_tables(&mut self) -> usize {
-        let slot_bytes = shrink_slots(&mut self.by_index) + shrink_slots(&mut self.exts);
+        let slot_bytes = shrink_slots(&mut self.by_index);
         let end = ClientIndex(self.by_index.len() as u32);
         if self.free.last().is_some_and(|&last| last >= end) {
             drop(self.free.split_off(&end));

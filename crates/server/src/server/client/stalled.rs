@@ -1,8 +1,7 @@
 //! Detects clients that have stopped reading. The size of the unsent output does not show this, because one large reply
 //! or a burst of messages creates a backlog even for the fastest reader.
 
-use super::ext::ClientExt;
-use super::{Client, ClientFlags, ClientId, ClientIndex, Clients};
+use super::{Client, ClientFlags, ClientId, Clients};
 
 /// A client counts as stalled after one second's worth of cron runs without progress, and at least this many runs.
 /// Stalls are measured in cron runs rather than time, because a client cannot read while a slow command blocks the
@@ -20,45 +19,52 @@ pub(crate) struct ReadProgress {
 impl Clients {
     /// Records the progress of the clients that have unsent output. Called by cron.
     pub(crate) fn watch_readers(&mut self, hz: u32) {
-        for index in (0..self.by_index.len() as u32).map(ClientIndex) {
-            let before = self.ext(index).and_then(|ext| ext.read_progress);
-            let backlogged =
-                self.get_at(index).filter(|client| client.sendable() > 0 && !client.flags.has(ClientFlags::PEER));
-            let after = backlogged.map(|client| {
+        self.watches_readers = true;
+        for client in self.by_index.iter_mut().flatten() {
+            let before = read_progress(client);
+            let has_backlog = client.sendable() > 0 && !client.flags.has(ClientFlags::PEER);
+            let after = has_backlog.then(|| {
                 let unchanged = before.filter(|before| before.sent_bytes == client.net_output_bytes);
                 let runs_left = unchanged.map_or(hz.max(RUNS_MIN), |before| before.runs_left.saturating_sub(1));
                 ReadProgress { sent_bytes: client.net_output_bytes, runs_left }
             });
-            if after != before
-                && let Some(ext) = self.ext_mut(index)
-            {
-                ext.read_progress = after;
+            if after != before {
+                client.rare_mut().read_progress = after;
             }
         }
     }
 
     /// Discards what `watch_readers` has recorded.
     pub(crate) fn forget_readers(&mut self) {
-        for ext in self.exts.iter_mut().flatten() {
-            ext.read_progress = None;
+        if !std::mem::take(&mut self.watches_readers) {
+            return;
+        }
+        for client in self.by_index.iter_mut().flatten() {
+            if let Some(rare) = &mut client.rare {
+                rare.read_progress = None;
+            }
         }
     }
 
     /// Did the client have unsent output in the last run of cron?
     pub(crate) fn had_backlog(&self, id: ClientId) -> bool {
-        self.index_of(id).and_then(|index| self.ext(index)).is_some_and(|ext| ext.read_progress.is_some())
+        self.get(id).and_then(read_progress).is_some()
     }
 
     pub(crate) fn is_stalled(&self, id: ClientId) -> bool {
-        let found = self.index_of(id).and_then(|index| self.get_at(index).zip(self.ext(index)));
-        found.is_some_and(|(client, ext)| is_stalled(client, ext))
+        self.get(id).is_some_and(is_stalled)
     }
 
     pub(crate) fn stalled(&self) -> impl Iterator<Item = &Client> {
-        self.iter_ext().filter(|(client, ext)| is_stalled(client, ext)).map(|(client, _)| client)
+        let watched = if self.watches_readers { &self.by_index[..] } else { &[] };
+        watched.iter().filter_map(Option::as_deref).filter(|client| is_stalled(client))
     }
 }
 
-fn is_stalled(client: &Client, ext: &ClientExt) -> bool {
-    ext.read_progress == Some(ReadProgress { sent_bytes: client.net_output_bytes, runs_left: 0 })
+fn read_progress(client: &Client) -> Option<ReadProgress> {
+    client.rare()?.read_progress
+}
+
+fn is_stalled(client: &Client) -> bool {
+    read_progress(client) == Some(ReadProgress { sent_bytes: client.net_output_bytes, runs_left: 0 })
 }

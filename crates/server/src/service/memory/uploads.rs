@@ -40,7 +40,7 @@ pub fn handle_input(server: &mut Server, index: ClientIndex) {
 
 /// Whether the client's current request was too large to keep, and must be refused instead of executed.
 pub fn is_oversized(server: &Server, index: ClientIndex) -> bool {
-    server.clients.ext(index).is_some_and(|ext| ext.has_oversized_request)
+    server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OVERSIZED_REQUEST))
 }
 
 /// Ends a client's upload, because its request has been answered.
@@ -52,13 +52,9 @@ pub fn complete(server: &mut Server, index: ClientIndex) {
 
 /// Ends a client's upload, whether or not all of it has arrived.
 pub fn end(server: &mut Server, index: ClientIndex) {
-    let Some(id) = server.clients.get_at(index).map(|client| client.id) else { return };
-    server.memory.uploads.remove(id);
-    if is_oversized(server, index)
-        && let Some(ext) = server.clients.ext_mut(index)
-    {
-        ext.has_oversized_request = false;
-    }
+    let Some(client) = server.clients.at(index) else { return };
+    client.flags = client.flags.without(ClientFlags::OVERSIZED_REQUEST);
+    server.memory.uploads.remove(client.id);
 }
 
 /// Must the rest of this client's long argument stay in its socket?
@@ -173,7 +169,7 @@ fn discard(server: &mut Server, index: ClientIndex) {
     if let Some(argument) = &mut partial.big {
         argument.discard_received();
     }
-    if let Some(ext) = server.clients.ext_mut(index) {
-        ext.has_oversized_request = true;
+    if let Some(client) = server.clients.at(index) {
+        client.flags = client.flags.or(ClientFlags::OVERSIZED_REQUEST);
     }
 }

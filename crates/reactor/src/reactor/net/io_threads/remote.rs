@@ -229,12 +229,11 @@ impl MainLoop {
                 server.stats.io_threads[usize::from(remote.thread)].writes += 1;
             }
         }
-        if (borrowed > 0 || server.clients.ext(index).is_some())
-            && let Some(ext) = server.clients.ext_mut(index)
-        {
-            ext.borrowed_in_flight = ext.borrowed_in_flight.min(in_flight) + borrowed;
-        }
         let Some(client) = server.clients.at(index) else { return false };
+        if borrowed > 0 || client.rare().is_some() {
+            let rare = client.rare_mut();
+            rare.borrowed_in_flight = rare.borrowed_in_flight.min(in_flight) + borrowed;
+        }
         let is_empty = client.out.is_empty();
         if is_empty && !remote.is_closing {
             self.reclaim(index);
@@ -263,7 +262,8 @@ impl MainLoop {
     pub(in crate::reactor::net) fn close_remote(&mut self, index: ClientIndex, client: ClientId) {
         let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
-            let must_reset = self.node.server.clients.ext(index).is_some_and(|ext| ext.must_reset);
+            let must_reset =
+                self.node.server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MUST_RESET));
             self.io.instruct(thread, address, if must_reset { Instruction::Reset } else { Instruction::Close });
             self.charge_until_closed(thread, index);
             self.node.detach(client);
