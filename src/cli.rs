@@ -4,5 +4,5 @@ use std::process::ExitCode;
 
 /// Runs the program. The name under which it was called selects the tool.
 pub fn main() -> ExitCode {
-    russet_cli::cli::main(option_env!("RUSSET_BUILD_COMMIT"))
+    russet_cli::main(option_env!("RUSSET_BUILD_COMMIT"))
 }

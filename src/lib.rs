@@ -29,6 +29,6 @@ pub mod config {
 pub mod reactor {
     /// Starts a server.
     pub mod start {
-        pub use russet_reactor::reactor::start::run;
+        pub use russet_reactor::start::run;
     }
 }

@@ -1,7 +1,7 @@
 //! A program that uses the library, and rustls with ring. `scripts/test` runs it with the library's default features.
 
 use russet_core::config::Config;
-use russet_reactor::reactor::TlsSettings;
+use russet_reactor::TlsSettings;
 
 fn main() {
     // These calls panic if the library has enabled a second provider in rustls.

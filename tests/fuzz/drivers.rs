@@ -43,7 +43,7 @@ use russet_data::persistence::rdb::build::{BuildLimits, Head};
 use russet_data::persistence::rdb::load::{Item as RdbItem, LoadOptions, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
 use russet_data::persistence::rdb::{decode, encode};
-use russet_lua::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 use russet_server::acl::{self, Acl, NewChannels};
 use russet_server::server::{CommandTable, permission};
 

@@ -1,7 +1,7 @@
 //! The parser of recordings for `russet replay`.
 
 // The crate of the command line would add the reactor and TLS to the fuzz build.
-#[path = "../../crates/cli/src/cli/replay/line.rs"]
+#[path = "../../crates/cli/src/replay/line.rs"]
 mod line;
 
 use russet_core::config::words::quote;

@@ -6,14 +6,14 @@ use russet_core::resp::{Output, Proto, Reply};
 use russet_data::persistence::convert;
 use russet_data::persistence::rdb::load::{Item, RdbLoader};
 use russet_data::persistence::rdb::reader::Reader;
-use russet_search::search::catalog::{Catalog, Change};
-use russet_search::search::evaluation::{Plan, ShardResult};
-use russet_search::search::explain::explain;
-use russet_search::search::index::Index;
-use russet_search::search::plan::{Kind, Partial};
-use russet_search::search::schema::Definition;
-use russet_search::search::vocabulary::{Dump, WordChange};
-use russet_search::search::{Budget, Progress, Scope, Shards};
+use russet_search::catalog::{Catalog, Change};
+use russet_search::evaluation::{Plan, ShardResult};
+use russet_search::explain::explain;
+use russet_search::index::Index;
+use russet_search::plan::{Kind, Partial};
+use russet_search::schema::Definition;
+use russet_search::vocabulary::{Dump, WordChange};
+use russet_search::{Budget, Progress, Scope, Shards};
 
 const SCHEMA: &[u8] =
     b"idx\nSCHEMA\nt\nTEXT\nSORTABLE\nc\nTAG\nINDEXMISSING\nn\nNUMERIC\ng\nGEO\nv\nVECTOR\nFLAT\n6\nTYPE\nFLOAT32\nDIM\n1\nDISTANCE_METRIC\nL2";

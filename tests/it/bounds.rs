@@ -3,7 +3,7 @@
 
 use russet_core::base::texts::Texts;
 use russet_core::resp::Proto;
-use russet_lua::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 
 use crate::runner::check;
 

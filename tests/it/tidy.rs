@@ -36,8 +36,8 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["load", "memory", "snapshot_queue"],
     &["shutdown"],
 ];
-/// The modules that are alone in their crate.
-const SOLE_MODULES: &[&str] = &["search", "scripting", "reactor", "cli"];
+/// The crates that have a single subject, and therefore no layers.
+const FLAT_CRATES: &[&str] = &["search", "lua", "reactor", "cli"];
 
 fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository") {
@@ -57,7 +57,8 @@ fn crates() -> Vec<PathBuf> {
     members.map(|entry| entry.expect("an entry").path()).chain([root.to_owned()]).collect()
 }
 
-/// The source files of all crates, each with its path within its crate.
+/// The source files of all crates, each with its path within its crate. That of a flat crate has the crate's name
+/// after `src/`, as in `src/reactor/sys.rs`.
 fn sources() -> Vec<(String, String)> {
     crates().iter().flat_map(|directory| sources_of(directory)).collect()
 }
@@ -66,8 +67,11 @@ fn sources_of(directory: &Path) -> Vec<(String, String)> {
     let mut found = Vec::new();
     files(&directory.join("src"), "rs", &mut found);
     found.sort();
+    let flat_name = FLAT_CRATES.iter().find(|name| directory.ends_with(Path::new("crates").join(name)));
+    let prefix = Path::new("src").join(flat_name.unwrap_or(&""));
     let read = |path: PathBuf| {
-        let name = path.strip_prefix(directory).expect("inside the crate").display().to_string();
+        let within_src = path.strip_prefix(directory.join("src")).expect("inside the crate");
+        let name = prefix.join(within_src).display().to_string();
         (name, fs::read_to_string(&path).expect("a source file"))
     };
     found.into_iter().map(read).collect()
@@ -120,7 +124,7 @@ fn modules_import_only_lower_layers_of_their_crate() {
     let mut wrong = Vec::new();
     for (name, text) in sources().iter().filter(|(name, _)| !is_test_file(name)) {
         let module = name.strip_prefix("src/").and_then(|rest| rest.split_once('/')).map(|(module, _)| module);
-        let Some(module) = module.filter(|module| !SOLE_MODULES.contains(module)) else { continue };
+        let Some(module) = module.filter(|module| !FLAT_CRATES.contains(module)) else { continue };
         let (layers, own) = LAYERS
             .iter()
             .find_map(|layers| Some((layers, layer_of(layers, module)?)))
@@ -285,7 +289,7 @@ fn linux_only_calls_stay_in_platform() {
 fn unsafe_code_stays_in_storage_ffi_and_sys() {
     let allowed = |name: &str| {
         name.starts_with("src/storage/")
-            || name.starts_with("src/scripting/ffi/")
+            || name.starts_with("src/lua/ffi/")
             || matches!(name, "src/reactor/sys.rs" | "src/reactor/platform.rs")
     };
     forbid(&["unsafe {", "unsafe fn", "unsafe impl", "allow(unsafe_code)"], allowed, "unsafe code");

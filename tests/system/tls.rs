@@ -26,7 +26,7 @@ use crate::server::Server;
 use crate::{environment, server};
 use russet_core::config::{Config, Text};
 use russet_protocols::cluster::wire::HEADER_BYTES;
-use russet_reactor::reactor::{TlsSettings, TlsStream};
+use russet_reactor::{TlsSettings, TlsStream};
 
 use crate::wait::wait_until;
 

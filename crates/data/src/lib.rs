@@ -11,4 +11,4 @@ pub mod keyspace;
 pub mod persistence;
 
 use russet_core::{base, config, resp, storage, types};
-use russet_search::search;
+use russet_search as search;

@@ -11,7 +11,7 @@ pub mod node;
 
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};
-use russet_lua::scripting;
+use russet_lua as scripting;
 use russet_protocols::{cluster, replication, sentinel};
-use russet_search::search;
+use russet_search as search;
 use russet_server::{acl, dispatch, pubsub, server, service, time_share, tracking};

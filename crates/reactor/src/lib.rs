@@ -7,7 +7,35 @@
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
 
-pub mod reactor;
+mod affinity;
+mod audit_log;
+mod bus_auth;
+pub mod cgroup;
+pub mod config_sources;
+mod crash;
+pub mod crypto;
+mod descriptors;
+pub mod disk;
+mod file_calls;
+mod freeing;
+mod freeze;
+pub mod host;
+mod huge_pages;
+mod jobs;
+mod log_limit;
+mod logging;
+mod net;
+mod ping_responder;
+mod platform;
+pub mod start;
+mod supervisor;
+pub mod sys;
+mod threads;
+mod title;
+pub mod tls;
+
+pub use tls::TlsSettings;
+pub use tls::stream::TlsStream;
 
 use russet_admin::http;
 use russet_core::{base, config, resp, storage};

@@ -17,6 +17,6 @@ pub mod tracking;
 
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};
-use russet_lua::scripting;
+use russet_lua as scripting;
 use russet_protocols::{cluster, replication, sentinel};
-use russet_search::search;
+use russet_search as search;

@@ -2,7 +2,7 @@
 //! `RUSSET_DIFF_SCRIPTS` chooses how many.
 
 use russet_core::base::rng::Rng;
-use russet_lua::scripting::Sha;
+use russet_lua::Sha;
 
 use super::commands::{Compare, Generator};
 use super::is_same;

@@ -4,7 +4,7 @@ use russet_core::base::crc::crc64;
 use russet_core::base::disk::{MemoryDisk, read_all};
 use russet_core::base::texts::Texts;
 use russet_data::persistence::rdb::functions::dump;
-use russet_lua::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 
 use crate::runner::{TestNode, check, check_with, check3, encode, run};
 

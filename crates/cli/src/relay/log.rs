@@ -1,0 +1,50 @@
+//! The relay's log, on standard error.
+
+use std::panic::Location;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime};
+
+use crate::base::log::Level;
+use crate::base::log_limit::LogLimiter;
+use crate::base::time::MonoTime;
+use crate::output::note;
+
+/// Logs a change of state.
+pub(super) fn line(text: &str) {
+    let time = humantime::format_rfc3339_millis(SystemTime::now());
+    // A sentinel's reply must not start a line of its own.
+    note(&format!("{time} {}", text.replace('\n', ". ")));
+}
+
+/// Logs an event that every client can repeat, at a limited rate.
+#[track_caller]
+pub(super) fn limited(text: &str) {
+    let is_admitted = limiter().admit(Location::caller(), Level::Warning, text, now());
+    if is_admitted {
+        line(text);
+    }
+}
+
+pub(super) fn due_summaries() {
+    let summaries = limiter().poll_summaries(now());
+    for (_, text) in summaries {
+        line(&text);
+    }
+}
+
+pub(super) fn final_summaries() {
+    let summaries = limiter().take_summaries(now());
+    for (_, text) in summaries {
+        line(&text);
+    }
+}
+
+fn limiter() -> MutexGuard<'static, LogLimiter> {
+    static LIMITER: LazyLock<Mutex<LogLimiter>> = LazyLock::new(Mutex::default);
+    LIMITER.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now() -> MonoTime {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    MonoTime(ORIGIN.elapsed().as_micros() as u64)
+}
