@@ -45,7 +45,7 @@ use russet_data::persistence::rdb::reader::Reader;
 use russet_data::persistence::rdb::{decode, encode};
 use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 use russet_server::acl::{self, Acl, NewChannels};
-use russet_server::server::{CommandTable, permission};
+use russet_server::state::{CommandTable, permission};
 
 /// Steps of one run, at most: a bound on time.
 const STEPS_MAX: usize = 2000;

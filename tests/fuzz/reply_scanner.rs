@@ -1,7 +1,7 @@
 //! The scanner of replies from other nodes.
 
 use russet_core::resp::client::Reply;
-use russet_server::server::peer::frame::{Scanner, elements, text};
+use russet_server::state::peer::frame::{Scanner, elements, text};
 
 /// The result must not depend on how the bytes arrive, and must agree with the RESP2 parser where both accept them.
 pub fn run(data: &[u8]) {

@@ -7,7 +7,7 @@ use russet_core::base::rng::Rng;
 use russet_core::resp::parser::split_args;
 use russet_node::commands::FAMILIES;
 use russet_server::dispatch::memory;
-use russet_server::server::CommandTable;
+use russet_server::state::CommandTable;
 
 use crate::hits::TYPES;
 use crate::runner::{TestNode, check_with, encode, run};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use russet_core::spec::Categories;
 use russet_node::commands::{FAMILIES, of_sentinel};
-use russet_server::server::audit::commands::is_audited;
-use russet_server::server::{CommandTable, Handler};
+use russet_server::state::audit::commands::is_audited;
+use russet_server::state::{CommandTable, Handler};
 
 /// The commands that are not audited, although they have no keys or are dangerous. AUTH and HELLO record a login.
 const NOT_AUDITED: &str = "

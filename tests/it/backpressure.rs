@@ -5,7 +5,7 @@ use russet_core::base::rng::Rng;
 use russet_core::storage::alloc;
 use russet_server::dispatch::backpressure::defers_send;
 use russet_server::dispatch::memory::{Room, make_room};
-use russet_server::server::{ClientFlags, ClientId, ClientIndex};
+use russet_server::state::{ClientFlags, ClientId, ClientIndex};
 
 use crate::runner::{TestNode, encode};
 

@@ -1,7 +1,7 @@
 //! Spilled replies and the spilled replication log on one disk: the replies yield.
 
 use russet_core::storage::alloc;
-use russet_server::server::ClientId;
+use russet_server::state::ClientId;
 
 use crate::runner::{TestNode, encode};
 

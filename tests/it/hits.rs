@@ -7,7 +7,7 @@ use russet_core::resp::Proto;
 use russet_core::resp::parser::split_args;
 use russet_core::spec::Group;
 use russet_node::commands::FAMILIES;
-use russet_server::server::CommandTable;
+use russet_server::state::CommandTable;
 
 use crate::environment;
 use crate::remote::Remote;

@@ -5,8 +5,8 @@ use russet_core::base::disk::MemoryDisk;
 use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet_core::resp::parser::split_args;
 use russet_node::node::LinkAddresses;
-use russet_server::server::proxy::route::classify;
-use russet_server::server::{Action, Handler};
+use russet_server::state::proxy::route::classify;
+use russet_server::state::{Action, Handler};
 
 use crate::runner::{Target, TestNode, Where, encode, run};
 
@@ -500,7 +500,7 @@ fn a_departed_client_pops_nothing_and_its_writes_complete() {
     cluster.nodes[0].connect("writer", PROXY_PORT);
     cluster.nodes[0].send("writer", &b"INCR d\r\n".repeat(300));
     for name in ["waiter", "writer"] {
-        let id = russet_server::server::ClientId(cluster.nodes[0].client_id(name).parse().unwrap());
+        let id = russet_server::state::ClientId(cluster.nodes[0].client_id(name).parse().unwrap());
         if cluster.nodes[0].node.end_input(id) {
             cluster.nodes[0].stop_reading(name);
             cluster.nodes[0].node.disconnect(id);

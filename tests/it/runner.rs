@@ -31,9 +31,9 @@ use russet_core::resp::parser::{ArgAt, RequestLimits, Status, split_args};
 use russet_data::keyspace::DbIndex;
 use russet_node::node::{LinkAddresses, NewConnection, Node, Turn};
 use russet_server::dispatch::backpressure;
-use russet_server::server::{Action, ClientId, ClientIndex};
 use russet_server::service::replication::ReplicationContext;
 use russet_server::service::replication::master;
+use russet_server::state::{Action, ClientId, ClientIndex};
 
 use crate::environment;
 use crate::node::{self, EPOCH_US, TestHost};

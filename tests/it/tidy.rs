@@ -13,7 +13,7 @@ const LAYERS: &[&[&[&str]]] = &[
     &[&["base"], &["storage", "spec", "config"], &["types"], &["resp"]],
     &[&["replication", "cluster", "sentinel"]],
     &[&["keyspace"], &["persistence"]],
-    &[&["acl", "pubsub", "tracking"], &["server"], &["dispatch"], &["service"]],
+    &[&["acl", "pubsub", "tracking"], &["state"], &["dispatch"], &["service"]],
     &[&["commands"], &["node"]],
     &[&["admin"], &["http"]],
 ];
@@ -200,7 +200,7 @@ fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
     for directory in crates() {
         let root = fs::read_to_string(directory.join("src/lib.rs")).expect("a crate root");
         assert!(root.starts_with("//! "), "{} has no crate documentation", directory.display());
-        assert!(root.contains("the paths under `russet::`"), "{} does not delimit the library", directory.display());
+        assert!(root.contains("the manual shows") || root.contains("Programs use the crate `russet`"), "{} does not delimit the library", directory.display());
         let has_unsafe = sources_of(&directory).iter().any(|(_, text)| text.contains("allow(unsafe_code)"));
         let attribute = if has_unsafe {
             "#![deny(unsafe_code)]\n#![warn(clippy::undocumented_unsafe_blocks)]"

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use russet_core::base::link::LinkId;
 use russet_core::base::rng::Rng;
-use russet_server::server::ClientId;
+use russet_server::state::ClientId;
 
 /// The owner of one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

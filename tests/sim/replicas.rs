@@ -8,9 +8,9 @@ use std::path::Path;
 
 use russet_core::base::disk::Disk;
 use russet_core::config::file::Role;
-use russet_server::server::ShutdownRequest;
 use russet_server::service::replication::replica;
 use russet_server::service::shutdown;
+use russet_server::state::ShutdownRequest;
 
 use crate::world::World;
 use crate::{ask, exchange, run_closely_until, stop_amid_full_sync};

@@ -27,8 +27,8 @@ use russet_node::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
 use russet_protocols::cluster::Cluster;
 use russet_protocols::replication::sync_replication;
 use russet_server::dispatch::backpressure;
-use russet_server::server::{Action, ClientFlags, ClientId};
 use russet_server::service::replication::{ReplicationContext, in_sync, master};
+use russet_server::state::{Action, ClientFlags, ClientId};
 
 use crate::file_faults::{FileFaults, State};
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
@@ -339,7 +339,7 @@ impl World {
     }
 
     /// The data and the accounts of a running node.
-    pub fn memory_usage(&mut self, index: usize) -> Option<russet_server::server::memory::Usage> {
+    pub fn memory_usage(&mut self, index: usize) -> Option<russet_server::state::memory::Usage> {
         self.counted_for(index, |node| node.server.memory_usage())
     }
 
@@ -778,7 +778,7 @@ impl World {
         node.begin_turn(now);
         let was_frozen = machine.suspended_at_us.take().is_some_and(|at_us| self.now_us >= at_us + FREEZE_US);
         if was_frozen && node.server.config.proxy_port != 0 {
-            russet_server::server::proxy::freeze::handle_freeze(&mut node.server.proxy);
+            russet_server::state::proxy::freeze::handle_freeze(&mut node.server.proxy);
         }
         if let Some(input) = input {
             // The call frees the closure, which the node has not allocated.

@@ -14,7 +14,7 @@ use russet_core::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
 use russet_core::base::time::{MonoTime, Now};
 use russet_core::config::{Config, Directive, Origin};
 use russet_node::node::Node;
-use russet_server::server::Identity;
+use russet_server::state::Identity;
 
 #[path = "file_trace.rs"]
 #[allow(dead_code)] // Only the simulator reads the trace.

@@ -13,4 +13,4 @@ pub mod http;
 use russet_core::{base, config, resp, spec};
 use russet_node::commands;
 use russet_protocols::cluster;
-use russet_server::{acl, server};
+use russet_server::{acl, state};

@@ -46,7 +46,7 @@ use russet_data::{keyspace, persistence};
 use russet_node::{commands, node};
 use russet_reactor as reactor;
 use russet_search as search;
-use russet_server::{acl, server, service};
+use russet_server::{acl, service, state};
 
 use crate::base::build_info::{build_commit, set_build_commit};
 use crate::base::crc::crc64;
@@ -54,7 +54,7 @@ use crate::config::file::Role;
 use crate::config::protected_mode::disable_protected_mode_by_default;
 use crate::reactor::start::{self, PRODUCT, random_seed};
 use crate::reactor::sys;
-use crate::server::{REDIS_VERSION, VALKEY_VERSION};
+use crate::state::{REDIS_VERSION, VALKEY_VERSION};
 
 const USAGE: &str = "\
 Usage: russet [CONFIG] [--DIRECTIVE VALUE]...

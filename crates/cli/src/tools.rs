@@ -23,8 +23,8 @@ use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
 use crate::persistence::state::LoadedFrom;
 use crate::persistence::{convert, pinned};
-use crate::server::{Identity, REDIS_VERSION, VALKEY_VERSION};
 use crate::service::load;
+use crate::state::{Identity, REDIS_VERSION, VALKEY_VERSION};
 
 use crate::reactor::disk::RealDisk;
 use crate::reactor::host::{Clock, RealHost};

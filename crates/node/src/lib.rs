@@ -14,4 +14,4 @@ use russet_data::{keyspace, persistence};
 use russet_lua as scripting;
 use russet_protocols::{cluster, replication, sentinel};
 use russet_search as search;
-use russet_server::{acl, dispatch, pubsub, server, service, time_share, tracking};
+use russet_server::{acl, dispatch, pubsub, service, state, time_share, tracking};

@@ -15,9 +15,9 @@ use super::{logging, threads};
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
-use crate::server::Server;
-use crate::server::audit::queue::{AuditLog, BATCH_BYTES_MAX};
-use crate::server::audit::record::Record;
+use crate::state::Server;
+use crate::state::audit::queue::{AuditLog, BATCH_BYTES_MAX};
+use crate::state::audit::record::Record;
 
 const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };
 const MODE: u32 = 0o600;

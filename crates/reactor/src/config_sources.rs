@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::start::RealFiles;
 use crate::config::file::{CommandLine, ConfigFiles, Sources};
 use crate::config::source_lines::{SourceLine, read_source_lines};
-use crate::server::config_rewrite::ConfigSource;
+use crate::state::config_rewrite::ConfigSource;
 
 /// How the process was started.
 #[derive(Debug)]

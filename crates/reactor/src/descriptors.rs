@@ -2,7 +2,7 @@
 //! links to other servers, so that saving and failover work however many clients connect.
 
 use crate::replication::spill_budget;
-use crate::server::Server;
+use crate::state::Server;
 
 use super::start::RESERVED_FILES;
 use super::sys;

@@ -3,7 +3,7 @@
 //! See docs/internals/memory.md.
 
 use crate::config::Config;
-use crate::server::Server;
+use crate::state::Server;
 use crate::storage::alloc;
 use crate::storage::arena::{Advice, advise_data_arena};
 

@@ -42,4 +42,4 @@ use russet_core::{base, config, resp, storage};
 use russet_data::keyspace;
 use russet_node::{commands, node};
 use russet_protocols::{cluster, replication, sentinel};
-use russet_server::{acl, dispatch, server, service, time_share};
+use russet_server::{acl, dispatch, service, state, time_share};

@@ -19,8 +19,8 @@ use crate::base::{log, sha};
 use crate::config::file::{self, ConfigFiles, LoadError, Role, Sources};
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
-use crate::server::apply::warn_of_shutdown_flags;
-use crate::server::{Identity, REDIS_VERSION, config_rewrite};
+use crate::state::apply::warn_of_shutdown_flags;
+use crate::state::{Identity, REDIS_VERSION, config_rewrite};
 
 use super::config_sources::{ConfigSources, StartFiles};
 use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score};

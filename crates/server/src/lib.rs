@@ -1,4 +1,4 @@
-//! The state of a server (`server`, `acl`, `pubsub`, `tracking`), command dispatch (`dispatch`), and the services that
+//! The state of a server (`state`, `acl`, `pubsub`, `tracking`), command dispatch (`dispatch`), and the services that
 //! apply persistence, replication and the cluster to that state (`service`).
 //!
 //! It contains no command handlers, which it receives as a table, and performs no I/O. `russet-node` and
@@ -10,8 +10,8 @@
 pub mod acl;
 pub mod dispatch;
 pub mod pubsub;
-pub mod server;
 pub mod service;
+pub mod state;
 pub mod time_share;
 pub mod tracking;
 

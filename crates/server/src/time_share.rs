@@ -3,7 +3,7 @@
 //!
 //! Only time spent in commands determines that factor, so slices never lengthen each other.
 
-use crate::server::Server;
+use crate::state::Server;
 
 /// The time budget for requests in an ordinary turn, in microseconds, for all clients together.
 pub const TURN_US: u64 = 500;

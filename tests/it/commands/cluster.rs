@@ -4,7 +4,7 @@ use russet_core::base::disk::MemoryDisk;
 use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet_node::node::LinkAddresses;
 use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
-use russet_server::server::Action;
+use russet_server::state::Action;
 
 use crate::runner::{TestNode, check, check_with, run};
 

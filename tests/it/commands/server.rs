@@ -407,7 +407,7 @@ fn monitors_see_unix_sockets_by_their_path() {
     let mut node = TestNode::new(&[]);
     let index = node.client("u");
     let client = node.node.server.clients.at(index).expect("a client");
-    client.flags = client.flags.or(russet_server::server::ClientFlags::UNIX_SOCKET);
+    client.flags = client.flags.or(russet_server::state::ClientFlags::UNIX_SOCKET);
     client.addr = "/run/russet.sock:0".to_owned();
     run(
         &mut node,

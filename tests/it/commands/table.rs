@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use russet_core::spec::{ArgKind, Argument, Arity, Begin, CommandInfo, Find, Group, KeySpec};
 use russet_node::commands::{FAMILIES, sentinel};
-use russet_server::server::{CommandTable, Handler, permission};
+use russet_server::state::{CommandTable, Handler, permission};
 
 fn all() -> Vec<(String, &'static CommandInfo, bool)> {
     let of_sentinels = sentinel::COMMANDS.iter().filter(|command| command.info.name == "sentinel");

@@ -151,7 +151,7 @@ impl Scene {
 /// A field of INFO replication; empty if the node is down or has no such field.
 fn field(world: &mut World, node: usize, name: &str) -> String {
     let Some(node) = world.node(node) else { return String::new() };
-    let text = russet_server::server::metrics::info::text(&mut node.server, &[b"replication"]);
+    let text = russet_server::state::metrics::info::text(&mut node.server, &[b"replication"]);
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default().to_owned()
 }
 

@@ -3,7 +3,7 @@
 
 use russet_core::base::slot::Slot;
 use russet_protocols::replication::sync_replication::Rule;
-use russet_server::server::slot_migration::MoveState;
+use russet_server::state::slot_migration::MoveState;
 
 use super::Scene;
 use crate::episodes::{Files, isolate, remove_data_files};

@@ -60,9 +60,9 @@ fn fields_of_a_server() -> BTreeSet<String> {
 fn fields_in_the_source() -> BTreeSet<String> {
     const MACRO_FIELD: &str = r#""([a-z0-9_]+)": "#;
     const SOURCES: [(&str, &str); 4] = [
-        ("server/src/server/metrics/info.rs", MACRO_FIELD),
-        ("server/src/server/metrics/replication_info.rs", MACRO_FIELD),
-        ("server/src/server/metrics/sync_replication_info.rs", MACRO_FIELD),
+        ("server/src/state/metrics/info.rs", MACRO_FIELD),
+        ("server/src/state/metrics/replication_info.rs", MACRO_FIELD),
+        ("server/src/state/metrics/sync_replication_info.rs", MACRO_FIELD),
         ("protocols/src/sentinel/replies.rs", r"(sentinel_[a-z_]+):\{"),
     ];
     let mut fields = BTreeSet::new();

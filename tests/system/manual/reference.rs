@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use russet_core::config::{Config, DIRECTIVES, Directive, Flags, Shape};
 use russet_core::spec::{ArgKind, Argument, CommandInfo, Group};
 use russet_node::commands::{FAMILIES, sentinel};
-use russet_server::server::CommandTable;
+use russet_server::state::CommandTable;
 
 use super::{ROOT, RUSSET, info_fields};
 use crate::environment;

@@ -9,7 +9,7 @@ use super::survey::Node;
 use super::users::{find_user, missing_rules_in, parse_users, with_rules};
 use crate::acl::{Access, Catalog, NewChannels, Request, User};
 use crate::commands::FAMILIES;
-use crate::server::{CommandTable, permission};
+use crate::state::{CommandTable, permission};
 
 /// Directives that change what clients see after a failover or a slot migration if they differ between nodes.
 pub(super) const SHARED_DIRECTIVES: &[&str] = &[

@@ -7,7 +7,7 @@ use hyper::header::HeaderMap;
 
 use super::message::{Refusal, Result, header};
 use crate::config::{MetricsAuth, ProtectedFrom, TlsAuthClients};
-use crate::server::Server;
+use crate::state::Server;
 
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "via"];
 

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::base::job::Wake;
 use crate::base::time::MonoTime;
-use crate::server::Server;
+use crate::state::Server;
 use connections::Listeners;
 use state::State;
 pub use state::Tls;

@@ -14,10 +14,10 @@ use crate::admin::address::Address;
 use crate::base::time::UnixMillis;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
-use crate::server::Server;
-use crate::server::audit::queue::AuditLog;
-use crate::server::audit::record::Record;
-use crate::server::sync_replication::State as SyncState;
+use crate::state::Server;
+use crate::state::audit::queue::AuditLog;
+use crate::state::audit::record::Record;
+use crate::state::sync_replication::State as SyncState;
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 

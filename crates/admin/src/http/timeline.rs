@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::prometheus::attribute;
 use crate::admin::address::Address;
 use crate::cluster::node::NodeFlags;
-use crate::server::Server;
+use crate::state::Server;
 
 const EVENTS_MAX: usize = 200;
 

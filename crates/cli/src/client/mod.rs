@@ -143,7 +143,7 @@ pub(super) fn mark_address(mut arguments: Vec<OsString>) -> Vec<OsString> {
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.version {
-        let redis = crate::server::REDIS_VERSION;
+        let redis = crate::state::REDIS_VERSION;
         let own = env!("CARGO_PKG_VERSION");
         return Ok(Outcome::message(format!("redis-cli {redis} (Russet {own})")));
     }

@@ -11,9 +11,9 @@ use crate::admin::{Result, bail};
 use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
 use crate::keyspace::sizing::FACTORS;
 use crate::output::{Outcome, counted, escape, folded_table, table, wrap};
-use crate::server::metrics::cache_stats;
-use crate::server::metrics::cache_stats::ReplyPart;
 use crate::session::Session;
+use crate::state::metrics::cache_stats;
+use crate::state::metrics::cache_stats::ReplyPart;
 
 #[derive(Args)]
 pub(crate) struct Arguments {

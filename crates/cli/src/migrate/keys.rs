@@ -13,9 +13,9 @@ use crate::admin::{Error, ErrorKind, Result};
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
-use crate::server::table::CommandTable;
 use crate::session::{Session, concurrently};
 use crate::spec::Flags;
+use crate::state::table::CommandTable;
 
 /// A connection that has been idle for longer than this is tested before use. The value is below the shortest `timeout`
 /// that a server can have.

@@ -125,8 +125,8 @@ fn deadline(unit: &[u8], amount: &[u8], now_ms: i64) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::table::CommandTable;
     use crate::spec::{ArgKind, Argument, Flags};
+    use crate::state::table::CommandTable;
 
     const NOW_MS: i64 = 1_000_000;
 

@@ -10,7 +10,7 @@ use super::reply::Reply;
 use crate::admin::{Error, Result, bail};
 use crate::base::disk::reason;
 use crate::resp::client::write_request;
-use crate::server::peer::frame::Scanner;
+use crate::state::peer::frame::Scanner;
 
 /// The user of the tool's own requests. The recorded commands run as `default`.
 pub(super) const TOOL_USER: &str = "replay";

@@ -5,9 +5,9 @@ use super::reply::Reply;
 use super::request::{Key, Request};
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
-use crate::server::proxy::Route;
-use crate::server::proxy::route::classify;
 use crate::spec::Flags;
+use crate::state::proxy::Route;
+use crate::state::proxy::route::classify;
 
 /// The commands that any master can execute without another shard. A script cannot wait for another shard.
 const CATALOG_READS: [&str; 7] =

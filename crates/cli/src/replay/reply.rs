@@ -2,7 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::output::counted;
-use crate::server::peer::frame::{elements, text};
+use crate::state::peer::frame::{elements, text};
 
 /// The longest first word of an error that counts as a code. Any other text may be the user's.
 const CODE_BYTES_MAX: usize = 24;

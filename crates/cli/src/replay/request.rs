@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use super::reply::Reply;
-use crate::server::table::CommandTable;
 use crate::spec::{Categories, CommandInfo, Flags};
+use crate::state::table::CommandTable;
 
 /// Bounds the name of an unknown command, which the report prints.
 const NAME_BYTES_MAX: usize = 40;

@@ -1,7 +1,7 @@
 //! The accounts of working memory: everything that a server allocates besides its data.
 //!
 //! A buffer that changes threads, or outlives the code that created it, carries a `Charge`. Buffers that the event loop
-//! can measure in constant time are added by `server::memory` instead.
+//! can measure in constant time are added by `state::memory` instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,5 +1,5 @@
 //! Command metadata: arity, flags, categories, key positions and arguments. COMMAND, ACL and the cluster's redirects
-//! read it. Deliberately absent: what a command does (`commands`) and the table of names (`server`). The terms are
+//! read it. Deliberately absent: what a command does (`commands`) and the table of names (`state`). The terms are
 //! those of COMMAND DOCS and COMMAND INFO: <https://redis.io/docs/latest/commands/command-docs/>.
 
 pub mod argument;

@@ -11,11 +11,11 @@ use crate::base::number::format_f64;
 use crate::base::shown::shown;
 use crate::base::{disk, log, sha};
 use crate::resp::{CommandError, Reply};
-use crate::server::permission::check_user;
-use crate::server::{
+use crate::spec::*;
+use crate::state::permission::check_user;
+use crate::state::{
     Command, CommandResult, Handler, Outcome, Server, ServerContext, context, external_users, next_start, permission,
 };
-use crate::spec::*;
 
 use super::{acl_roles, help};
 

@@ -3,8 +3,8 @@
 use super::acl::{permission_fields, write_permissions};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, external_users, next_start, permission};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, external_users, next_start, permission};
 
 const READING: CommandInfo = CommandInfo {
     since: "9.2.0",

@@ -14,10 +14,10 @@ use crate::persistence::rdb::{VERSION_VALKEY, code, decode, encode, module, slic
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
 use crate::resp::spelling::TEMPLATE_RESTORE;
-use crate::server::context::{self, Args};
-use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{self, Args};
+use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::module::TOO_LARGE;
 use crate::storage::{EntryRef, Object, OwnedEntry, Type, Value};
 use crate::types::hash::{HashRef, next_field_expiry};

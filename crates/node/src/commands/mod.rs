@@ -41,7 +41,7 @@ pub mod zset;
 use crate::config::file::Role;
 use crate::keyspace::Notify;
 use crate::keyspace::cache_stats::set_inspecting;
-use crate::server::{Command, CommandResult, CommandTable, DataContext};
+use crate::state::{Command, CommandResult, CommandTable, DataContext};
 
 /// Every command of the server, by family.
 pub const FAMILIES: &[&[Command]] = &[

@@ -8,9 +8,9 @@ use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Stay;
-use crate::server::proxy::{Condition, Guard, PROTOCOL_VERSION, handlers};
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, permission};
 use crate::spec::*;
+use crate::state::proxy::{Condition, Guard, PROTOCOL_VERSION, handlers};
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, permission};
 
 pub const COMMANDS: &[Command] = &[Command {
     info: CommandInfo {

@@ -6,11 +6,11 @@ use crate::cluster::wire;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
-use crate::server::client::messages;
-use crate::server::proxy::{handlers, is_relayed};
-use crate::server::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
+use crate::state::client::messages;
+use crate::state::proxy::{handlers, is_relayed};
+use crate::state::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::help;
 

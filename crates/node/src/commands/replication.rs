@@ -10,7 +10,6 @@ use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;
 use crate::replication::sync_replication::wire::Introduction;
 use crate::resp::CommandError;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, config_rewrite, context};
 use crate::service::event::Event;
 use crate::service::replication::{
     ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica, stale_master,
@@ -18,6 +17,7 @@ use crate::service::replication::{
 use crate::service::sync_replication::SyncContext;
 use crate::service::{commit, pinned, sync_replication};
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, config_rewrite, context};
 
 /// All commands of the family.
 pub const COMMANDS: &[Command] = &[FAILOVER, PSYNC, REPLCONF, REPLICAOF, ROLE, SLAVEOF, SYNC];
@@ -551,7 +551,7 @@ fn role(cx: &mut ServerContext<'_>) -> CommandResult {
     reply.array(online.len());
     for (client, replica) in online {
         reply.array(3);
-        reply.bulk(cx.server.replica_ip(crate::server::ClientId(client)).as_bytes());
+        reply.bulk(cx.server.replica_ip(crate::state::ClientId(client)).as_bytes());
         reply.bulk(replica.port.to_string().as_bytes());
         reply.bulk(replica.ack_offset.to_string().as_bytes());
     }

@@ -7,10 +7,10 @@ use crate::resp::{CommandError, Reply};
 use crate::sentinel::{
     ConfigRefusal, Crash, FailoverRefusal, Fields, HELLO_CHANNEL, Hello, MonitorRefusal, Reason, Sentinel, SetRefusal,
 };
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, next_start};
 use crate::service::sentinel::{apply_outputs, refuse_script};
 use crate::service::sync_replication;
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, next_start};
 
 use super::{help, pubsub, replication};
 

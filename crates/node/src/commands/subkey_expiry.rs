@@ -5,7 +5,7 @@ use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue};
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::{CommandResult, DataContext, Outcome, context};
+use crate::state::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;
 use crate::types::lookup::{Expiries, Lookup};
 use crate::types::{hash, subkey};

@@ -2,14 +2,14 @@
 
 use super::string::condition::Condition;
 use crate::resp::CommandError;
-use crate::server::client::watch::Watched;
-use crate::server::client::{tracking, transaction};
-use crate::server::exec_conditions::ExecCondition;
-use crate::server::{
-    ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext, exec_conditions,
-};
 use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
+use crate::state::client::watch::Watched;
+use crate::state::client::{tracking, transaction};
+use crate::state::exec_conditions::ExecCondition;
+use crate::state::{
+    ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext, exec_conditions,
+};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[DISCARD, EXEC, MULTI, UNWATCH, WATCH];

@@ -6,13 +6,13 @@ use std::path::Path;
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::persistence::reserve::StateKind;
-use crate::server::client::wake;
-use crate::server::{Action, ClientIndex, PauseCause, Server, slot_transfer};
 use crate::service::cluster::failback::failback_facts;
 use crate::service::cluster::{handle_event, readiness, reconnect};
 use crate::service::disk_stall;
 use crate::service::replication::replica;
 use crate::service::sync_replication::{SyncContext, voting};
+use crate::state::client::wake;
+use crate::state::{Action, ClientIndex, PauseCause, Server, slot_transfer};
 
 use super::Node;
 use crate::service::cluster::nodes_conf::NodesConf;

@@ -6,9 +6,6 @@ use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
 use crate::keyspace::size_histograms::SizeHistograms;
-use crate::server::client::tracking;
-use crate::server::metrics::history;
-use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::memory::uploads;
@@ -16,6 +13,9 @@ use crate::service::replication::replica::expire::{expire_own_keys, has_own_expi
 use crate::service::replication::{master, replica};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, aof, search, shutdown, snapshot, sync_replication, task};
+use crate::state::client::tracking;
+use crate::state::metrics::history;
+use crate::state::{ClientFlags, ClientIndex, Server};
 use crate::time_share;
 
 use super::{Node, settle};
@@ -301,7 +301,7 @@ impl Node {
         crate::keyspace::cache_stats::cron(&mut server.keyspace, limit);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
-        crate::server::client::tracking::sweep(&mut self.server);
+        crate::state::client::tracking::sweep(&mut self.server);
         if now.mono >= self.cron.shrink_at {
             self.shrink_tables();
         }
@@ -326,7 +326,7 @@ impl Node {
 
     /// Releases the unused capacity of the node's tables and queues, and charges the rest as working memory.
     fn shrink_tables(&mut self) {
-        let bytes = crate::server::capacity::shrink_tables(&mut self.server)
+        let bytes = crate::state::capacity::shrink_tables(&mut self.server)
             + self.batch.shrink_buffers()
             + self.scheduler.shrink_buffers();
         self.cron.table_charge = Some(self.server.keyspace.ledger().charge(Account::Connections, bytes));

@@ -6,12 +6,12 @@ use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
 use crate::pubsub::Kind;
-use crate::server::client::tracking;
-use crate::server::overload::Lane;
-use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::commit;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::import;
+use crate::state::client::tracking;
+use crate::state::overload::Lane;
+use crate::state::{ClientFlags, ClientId, ClientIndex};
 
 /// A rate-limited user with this many waiting clients is treated as overloaded. Otherwise clients that have closed
 /// their connection but still have queued requests would fill `maxclients`.

@@ -8,12 +8,12 @@ use crate::base::table::Table;
 use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, oversized, unblock};
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
-use crate::server::client::{Partial, wake};
-use crate::server::context::BigArg;
-use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::memory::uploads;
 use crate::service::shutdown;
 use crate::service::slot_migration::import;
+use crate::state::client::{Partial, wake};
+use crate::state::context::BigArg;
+use crate::state::{ClientFlags, ClientIndex, Server};
 use crate::storage::{Incoming, Shared};
 use crate::time_share;
 

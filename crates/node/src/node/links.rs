@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
-use crate::server::proxy::{Proxy, View, handlers};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
 use crate::service::slot_migration::{MigrationContext, export, import_redis};
 use crate::service::task;
 use crate::service::task::SearchContext;
+use crate::state::proxy::{Proxy, View, handlers};
 
 use super::Node;
 

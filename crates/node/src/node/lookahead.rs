@@ -7,8 +7,8 @@
 use super::Node;
 use super::request_class::{self, Class};
 use crate::dispatch::backpressure;
-use crate::server::client::Partial;
-use crate::server::{ClientFlags, ClientIndex};
+use crate::state::client::Partial;
+use crate::state::{ClientFlags, ClientIndex};
 
 /// The bytes that are examined at a time. A longer request counts as a write.
 const WINDOW_BYTES: usize = 256 * 1024;

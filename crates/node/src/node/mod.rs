@@ -34,21 +34,21 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::lazyfree::Waste;
 use crate::persistence::Persistence;
 use crate::replication::Replication;
-use crate::server::apply::apply_config;
-use crate::server::client::tracking;
-use crate::server::client::wake::{self, wake_found, wake_freed};
-use crate::server::metrics::Metrics;
-use crate::server::proxy::{Proxy, handlers};
-use crate::server::{
-    Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Identity,
-    Pause, Propagation, Server, ShutdownRequest, Stats, permission,
-};
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, replica};
 use crate::service::slot_migration::export;
 use crate::service::{
     PersistenceContext, commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue,
     sync_replication, task,
+};
+use crate::state::apply::apply_config;
+use crate::state::client::tracking;
+use crate::state::client::wake::{self, wake_found, wake_freed};
+use crate::state::metrics::Metrics;
+use crate::state::proxy::{Proxy, handlers};
+use crate::state::{
+    Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Identity,
+    Pause, Propagation, Server, ShutdownRequest, Stats, permission,
 };
 use crate::tracking::Tracking;
 use crate::{commands, time_share};

@@ -10,7 +10,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::table::Table;
 use crate::resp::Parser;
 use crate::resp::parser::{RequestLimits, Status, parse_complete};
-use crate::server::{ClientId, ClientIndex};
+use crate::state::{ClientId, ClientIndex};
 
 /// The maximum number of bytes of one read from a connection. Less than any `proto-max-bulk-len`.
 pub const READ_BYTES_MAX: usize = 64 * 1024;

@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use crate::dispatch::find_command;
 use crate::resp::Parser;
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
 use crate::spec::{Flags, Group};
+use crate::state::{ClientFlags, ClientIndex, CommandId, Server, permission};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {

@@ -1,5 +1,5 @@
 //! Queues input that cannot be executed at once, and serves the queue: the rest of long pipelines, the requests of
-//! users above their limit, and under contention all requests. `server::overload` decides the order.
+//! users above their limit, and under contention all requests. `state::overload` decides the order.
 
 use super::Node;
 use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
@@ -8,11 +8,11 @@ use crate::base::table::Table;
 use crate::base::time::MonoTime;
 use crate::dispatch::memory;
 use crate::resp::Parser;
-use crate::server::client::QueuedRead;
-use crate::server::client::blocking::TimeoutReply;
-use crate::server::overload::{Lane, Ticket, UserIndex};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::service::memory::uploads;
+use crate::state::client::QueuedRead;
+use crate::state::client::blocking::TimeoutReply;
+use crate::state::overload::{Lane, Ticket, UserIndex};
+use crate::state::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share::{self, TURN_US};
 
 /// While all input is queued, a turn has separate time budgets for reading sockets (`READING_US`) and for executing

@@ -7,8 +7,8 @@ use crate::base::time::{MonoTime, Now};
 use crate::commands;
 use crate::config::file::Role;
 use crate::sentinel::{ScriptEnd, Sentinel, Settings};
-use crate::server::permission;
 use crate::service::sentinel::{apply_outputs, refuse_script};
+use crate::state::permission;
 
 use super::{LinkAddresses, Node};
 

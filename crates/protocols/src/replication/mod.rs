@@ -1,6 +1,6 @@
 //! Replication: the log of the stream, the state of this server's replicas, and the link to its own master.
 //! Deliberately absent: sockets, commands, keys; `service::replication` executes the resulting actions. Called by
-//! `server`, `service`, `dispatch` and `commands`.
+//! `state`, `service`, `dispatch` and `commands`.
 //!
 //! A *propagation offset* is a position in the writes that this process has produced for its AOF and its replicas.
 //! Unlike a replication offset, it means nothing to other servers.

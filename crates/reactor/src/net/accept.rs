@@ -12,7 +12,7 @@ use crate::base::disk::reason;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
-use crate::server::ClientIndex;
+use crate::state::ClientIndex;
 use crate::tls::stream::TlsStream;
 use crate::{descriptors, sys};
 

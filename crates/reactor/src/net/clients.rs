@@ -11,10 +11,10 @@ use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
-use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::memory::uploads;
 use crate::service::replication::master::output::skip_turn;
 use crate::service::replication::{ReplicationContext, in_sync, master};
+use crate::state::{ClientFlags, ClientId, ClientIndex};
 use crate::storage::alloc;
 use crate::time_share;
 

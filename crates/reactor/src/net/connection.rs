@@ -12,7 +12,7 @@ use mio::{Interest, Registry, Token};
 use super::low_watermark::Watermark;
 use super::zero_copy::{self, SPLICED_BYTES_MIN};
 use crate::node::{READ_BYTES_MAX, ReadBatch};
-use crate::server::ClientId;
+use crate::state::ClientId;
 use crate::storage::{Incoming, Shared};
 use crate::sys;
 use crate::tls::stream::TlsStream;

@@ -8,7 +8,7 @@ use super::MainLoop;
 use super::connection::{Connection, Peer};
 use crate::base::log;
 use crate::base::table::Table;
-use crate::server::{ClientId, ClientIndex, audit, permission};
+use crate::state::{ClientId, ClientIndex, audit, permission};
 use crate::tls::failure::{FailureKind, HandshakeFailure};
 use crate::{descriptors, tls};
 

@@ -12,7 +12,7 @@ use crate::base::log;
 use crate::config::Config;
 use crate::http::{Endpoint, PendingClient, Tls};
 use crate::node::NewConnection;
-use crate::server::ClientFlags;
+use crate::state::ClientFlags;
 use crate::{affinity, threads};
 
 /// Applies `http-port` and `http-bind`. The thread starts at the first use. After a failure there are no listeners.

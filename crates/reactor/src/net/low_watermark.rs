@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use super::MainLoop;
 use super::connection::{Connection, ReadEnd, Socket};
 use crate::base::table::Table;
-use crate::server::{ClientId, ClientIndex};
+use crate::state::{ClientId, ClientIndex};
 use crate::sys;
 
 /// Below this size, the wake-ups saved are not worth two system calls.

@@ -37,7 +37,7 @@ use crate::base::table::{SHRINK_INTERVAL_US, Table, shrink_slots};
 use crate::base::time::MonoTime;
 use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
-use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex};
+use crate::state::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
 use super::freeing::Freeing;
 use super::freeze::FreezeDetector;
@@ -346,7 +346,7 @@ impl MainLoop {
     #[inline]
     fn report_freeze(&mut self) {
         if self.freeze_detector.as_ref().is_some_and(|detector| detector.take_freeze()) {
-            crate::server::proxy::freeze::handle_freeze(&mut self.node.server.proxy);
+            crate::state::proxy::freeze::handle_freeze(&mut self.node.server.proxy);
         }
     }
 
@@ -436,7 +436,7 @@ impl MainLoop {
         sys::free_unused_templates();
         super::log_limit::log_due_summaries();
         for cache in &self.tls_sessions {
-            cache.maintain(crate::server::tls_sessions::tls_session_bytes_max(&self.node.server));
+            cache.maintain(crate::state::tls_sessions::tls_session_bytes_max(&self.node.server));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::config::{Config, ReplDisklessLoad, TlsAuthClientsUser};
 use crate::host::{Clock, RealHost};
 use crate::node::Node;
 use crate::sentinel::{Sentinel, Settings};
-use crate::server::{Identity, exposure};
+use crate::state::{Identity, exposure};
 use crate::{audit_log, sys, tls};
 
 use super::{PRODUCT, StartError, users};

@@ -5,7 +5,7 @@ use crate::base::log;
 use crate::commands;
 use crate::config::Config;
 use crate::config::file::{Entry, Role};
-use crate::server::permission;
+use crate::state::permission;
 
 use super::{PRODUCT, StartError};
 

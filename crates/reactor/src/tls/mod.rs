@@ -1,5 +1,5 @@
 //! TLS: builds the rustls configurations from the directives, for connections from clients and to other servers.
-//! Sockets are in `stream`, key formats in `private_key`, and certificate logins in `server/permission.rs`.
+//! Sockets are in `stream`, key formats in `private_key`, and certificate logins in `state/permission.rs`.
 //! Every peer's certificate passes through `verifier`.
 //!
 //! All files are read again whenever a `tls-*` directive is set, even to its current value; that is how a certificate
@@ -41,7 +41,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use crate::base::log;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::crypto;
-use crate::server::certificates::{Certificate, Certificates};
+use crate::state::certificates::{Certificate, Certificates};
 
 use ciphers::{parse_protocols, tls12_suites, tls13_suites};
 pub(super) use session_cache::SessionCache;

@@ -1,6 +1,6 @@
 //! Access control: which users may connect, and which commands, keys, channels and databases each user may access.
 //!
-//! This module does not handle clients or the effect of a user change on them (`server::permission`), the ACL and AUTH
+//! This module does not handle clients or the effect of a user change on them (`state::permission`), the ACL and AUTH
 //! commands (`commands`), or file I/O (`commands` and `reactor`). Those modules are its callers.
 //!
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>

@@ -5,10 +5,10 @@
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
 use crate::resp::output::spill::spill_excess;
-use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::memory::{BACKLOGGED, Memory};
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::spec::{CommandInfo, Flags};
+use crate::state::client::messages::BACKLOG_MIN;
+use crate::state::memory::{BACKLOGGED, Memory};
+use crate::state::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 
 use super::{gates, script};
 

@@ -5,21 +5,21 @@ use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
-use crate::server::audit;
-use crate::server::client::blocking::Block;
-use crate::server::client::wake::{end_wait, offload, prepare, wait, write_timeout};
-use crate::server::client::{messages, output, tracking};
-use crate::server::context::BigArg;
-use crate::server::metrics::hotkeys;
-use crate::server::metrics::slot_stats;
-use crate::server::permission;
-use crate::server::scripting::CallBefore;
-use crate::server::secrets;
-use crate::server::{
+use crate::spec::{CommandInfo, Flags};
+use crate::state::audit;
+use crate::state::client::blocking::Block;
+use crate::state::client::wake::{end_wait, offload, prepare, wait, write_timeout};
+use crate::state::client::{messages, output, tracking};
+use crate::state::context::BigArg;
+use crate::state::metrics::hotkeys;
+use crate::state::metrics::slot_stats;
+use crate::state::permission;
+use crate::state::scripting::CallBefore;
+use crate::state::secrets;
+use crate::state::{
     ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
     ShutdownRequest,
 };
-use crate::spec::{CommandInfo, Flags};
 
 use super::statistics::{self, SlotCost, StatsContext};
 use super::unsynced::{Draft, Reveals, complete_reply};

@@ -2,8 +2,8 @@
 
 use super::defrag_thresholds::{Limits, Thresholds, wasted_bytes};
 use crate::base::time::MonoTime;
-use crate::server::Server;
-use crate::server::paid_defrag::Pages;
+use crate::state::Server;
+use crate::state::paid_defrag::Pages;
 use crate::storage::alloc;
 use crate::time_share;
 

@@ -6,12 +6,12 @@ use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::pubsub::Kind;
 use crate::resp::spelling::UNLINK_MOVED;
-use crate::server::client::blocking::Blocking;
-pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};
-use crate::server::client::messages::{publish, quoted, send};
-use crate::server::client::tracking;
-use crate::server::client::watch::{Watched, WatchedKey, Watches};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server, secrets};
+use crate::state::client::blocking::Blocking;
+pub use crate::state::client::messages::{check_output_limit, note_output, note_output_at};
+use crate::state::client::messages::{publish, quoted, send};
+use crate::state::client::tracking;
+use crate::state::client::watch::{Watched, WatchedKey, Watches};
+use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server, secrets};
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;

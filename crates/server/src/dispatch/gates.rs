@@ -9,11 +9,11 @@ use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::sentinel::HELLO_CHANNEL;
-use crate::server::client::tracking;
-use crate::server::{
+use crate::spec::{CommandInfo, Flags};
+use crate::state::client::tracking;
+use crate::state::{
     Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, PauseCause, Server, permission,
 };
-use crate::spec::{CommandInfo, Flags};
 
 use super::redirect::RedirectContext;
 use super::{

@@ -4,7 +4,7 @@
 use super::memory;
 use crate::base::number::parse_i64;
 use crate::base::time::UnixMillis;
-use crate::server::Server;
+use crate::state::Server;
 
 /// Must a server whose memory is exhausted refuse this command, although it lacks the flag `DENYOOM`?
 pub(super) fn endangers_process(server: &Server, name: &str, argv: &[&[u8]]) -> bool {

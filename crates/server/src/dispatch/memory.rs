@@ -1,7 +1,7 @@
 //! Enforces the memory limits: evicts keys above `maxmemory`, and clients above `maxmemory-clients`.
 //!
 //! The limit applies to the *data*: all allocated memory except *working memory*, such as buffers (see
-//! `server::memory`). Eviction runs before commands, in time slices. Each command has a slice for what was added since
+//! `state::memory`). Eviction runs before commands, in time slices. Each command has a slice for what was added since
 //! the previous one. The rest of an excess is evicted over the next turns (iterations of the event loop).
 //!
 //! If writers have added that rest, it is their *debt*, and they wait until it is evicted. Any other excess is *old*,
@@ -15,9 +15,9 @@ use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
 use crate::keyspace::cache_stats::Limit;
 use crate::keyspace::evict::EvictionPolicy;
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::memory::Memory;
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::memory::Memory;
+use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
 use crate::storage::alloc;
 
 use super::compression;

@@ -1,9 +1,9 @@
 //! The gates that postpone or refuse a request while keys or slots migrate.
 
 use crate::base::slot::Slot;
-use crate::server::search::Search;
-use crate::server::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::{CommandInfo, Flags};
+use crate::state::search::Search;
+use crate::state::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 
 use super::gates;
 
@@ -81,7 +81,7 @@ pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, 
         _ if server.is_replica() => false,
         "migrate" | "restore-asking" => false,
         "exec" => {
-            gates::any_queued(server, index, lacks_key) || crate::server::exec_conditions::keys(argv).any(is_lacking)
+            gates::any_queued(server, index, lacks_key) || crate::state::exec_conditions::keys(argv).any(is_lacking)
         }
         _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
     }

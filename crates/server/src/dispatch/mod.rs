@@ -29,14 +29,14 @@ pub(crate) mod unsynced;
 use crate::base::log;
 use crate::base::shown::shown;
 use crate::resp::{CommandError, Reply};
-use crate::server::client::QueuedCommand;
-pub use crate::server::client::messages::write_error;
-use crate::server::context::BigArg;
-use crate::server::table::CommandEntry;
-use crate::server::{
+use crate::spec::{CommandInfo, Flags};
+use crate::state::client::QueuedCommand;
+pub use crate::state::client::messages::write_error;
+use crate::state::context::BigArg;
+use crate::state::table::CommandEntry;
+use crate::state::{
     Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest, secrets,
 };
-use crate::spec::{CommandInfo, Flags};
 use crate::storage::alloc::good_size;
 use crate::storage::entry::KEY_BYTES_MAX;
 use gates::Verdict;

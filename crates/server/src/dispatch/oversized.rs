@@ -3,7 +3,7 @@
 use super::gates::Verdict;
 use super::{Dispatched, Flow, lookup_command};
 use crate::resp::CommandError;
-use crate::server::{ClientIndex, Server};
+use crate::state::{ClientIndex, Server};
 
 /// Refuses the request as a gate would, so that it also aborts an open transaction.
 #[cold]

@@ -6,11 +6,11 @@ use crate::acl::Acl;
 use crate::pubsub::Kind;
 use crate::resp::CommandError;
 use crate::scripting::Sha;
-use crate::server::context::BigArg;
-use crate::server::proxy::{self, Call, Route, Submission, Until, View};
-use crate::server::table::CommandEntry;
-use crate::server::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server, audit};
 use crate::spec::Flags;
+use crate::state::context::BigArg;
+use crate::state::proxy::{self, Call, Route, Submission, Until, View};
+use crate::state::table::CommandEntry;
+use crate::state::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server, audit};
 
 /// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
 pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {

@@ -18,10 +18,10 @@ use crate::resp::output::SLICE_BYTES;
 use crate::resp::{CommandError, Output, Reply};
 use crate::scripting::ffi::machine::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, Run, ScriptFlags, Sha, Shebang, Step, Words};
-use crate::server::propagation::Listeners;
-use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
-use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server, Stats, permission};
 use crate::spec::{CommandInfo, Flags};
+use crate::state::propagation::Listeners;
+use crate::state::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
+use crate::state::{Client, ClientFlags, ClientIndex, CommandId, Server, Stats, permission};
 
 use super::call::{self, Mode};
 use super::{deliver, gates, lookup_command, memory, proxy_link, redirect, transaction, write_error};
@@ -308,7 +308,7 @@ pub(super) fn admission_flags(scripting: &Scripting, info: &CommandInfo, argv: &
 
 /// Runs the parked script for one time slice. If the script finishes, returns its client and whether that client has
 /// disconnected.
-pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
+pub fn resume(server: &mut Server) -> Option<(crate::state::ClientId, bool)> {
     let mut running = server.scripting.parked.take()?;
     let id = running.client;
     let Some(index) = server.clients.index_of(id) else { return Some((id, true)) };

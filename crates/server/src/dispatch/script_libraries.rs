@@ -6,8 +6,8 @@ use crate::keyspace::load::OnExisting;
 use crate::scripting::engine::Registration;
 use crate::scripting::functions::{library_of, parse_metadata};
 use crate::scripting::{End, Engine, Kind, Libraries, Step};
-use crate::server::Server;
-use crate::server::scripting::{Freeing, Scripting};
+use crate::state::Server;
+use crate::state::scripting::{Freeing, Scripting};
 
 /// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so an
 /// infinite loop hangs Redis forever.

@@ -1,11 +1,11 @@
-//! Schedules the serialization of large replies (`server::sliced`), and charges its cost to their commands.
+//! Schedules the serialization of large replies (`state::sliced`), and charges its cost to their commands.
 
 use crate::base::texts::Texts;
 use crate::config::SlotStats;
-use crate::server::metrics::hotkeys;
-use crate::server::metrics::slot_stats::Usage;
-use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
-use crate::server::{ClientFlags, ClientIndex, Server};
+use crate::state::metrics::hotkeys;
+use crate::state::metrics::slot_stats::Usage;
+use crate::state::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
+use crate::state::{ClientFlags, ClientIndex, Server};
 use crate::time_share;
 
 use super::statistics::{self, StatsContext};

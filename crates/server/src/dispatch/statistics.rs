@@ -6,11 +6,11 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;
-use crate::server::metrics::Metrics;
-use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
-use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats, secrets};
 use crate::spec::Flags;
+use crate::state::metrics::Metrics;
+use crate::state::metrics::commandlog::{self, LogEntry, LogKind};
+use crate::state::metrics::slot_stats::{self, Usage};
+use crate::state::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats, secrets};
 
 /// The statistics that a call updates. Functions that take this context cannot change or propagate data.
 pub(super) struct StatsContext<'a> {

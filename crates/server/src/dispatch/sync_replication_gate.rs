@@ -5,10 +5,10 @@
 //! the request is refused. In neither case has it been executed.
 
 use crate::resp::CommandError;
-use crate::server::slot_migration::MoveState;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Categories, CommandInfo, Flags};
+use crate::state::slot_migration::MoveState;
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{ClientFlags, ClientIndex, CommandId, Server};
 
 use super::gates::{self, Verdict};
 

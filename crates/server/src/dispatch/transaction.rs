@@ -2,13 +2,13 @@
 
 use crate::acl::{Context, Denied};
 use crate::resp::Reply;
-use crate::server::client::QueuedCommand;
-use crate::server::client::messages;
-pub use crate::server::client::transaction::discard;
-use crate::server::metrics::slot_stats;
-use crate::server::scripting::Remaining;
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
 use crate::spec::Flags;
+use crate::state::client::QueuedCommand;
+use crate::state::client::messages;
+pub use crate::state::client::transaction::discard;
+use crate::state::metrics::slot_stats;
+use crate::state::scripting::Remaining;
+use crate::state::{ClientFlags, ClientIndex, CommandId, Server, permission};
 
 use super::call::{self, Called};
 use super::{deliver, script, write_error};

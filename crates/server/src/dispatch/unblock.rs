@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use crate::base::time::MonoTime;
 use crate::keyspace::db::is_due;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
-pub use crate::server::client::wake::forget_blocked;
-use crate::server::client::wake::{note_listeners, unblock_client, woken};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
+use crate::state::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
+pub use crate::state::client::wake::forget_blocked;
+use crate::state::client::wake::{note_listeners, unblock_client, woken};
+use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::storage::Type;
 
 use super::call::{self, Called};

@@ -6,7 +6,7 @@ use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::replication::sync_replication::Rule;
 use crate::resp::output::Mark;
-use crate::server::{Action, Client, ClientId, ClientIndex, Clients, Server};
+use crate::state::{Action, Client, ClientId, ClientIndex, Clients, Server};
 
 use super::{gates, write_error};
 

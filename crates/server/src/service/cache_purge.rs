@@ -7,8 +7,8 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::resp::{CommandError, Reply};
-use crate::server::search::{Step, Task};
-use crate::server::{CommandResult, Outcome, Server, ServerContext};
+use crate::state::search::{Step, Task};
+use crate::state::{CommandResult, Outcome, Server, ServerContext};
 
 use super::search::calls::{Calls, Results};
 use super::search::protocol::{Failure, Request, Response};

@@ -8,11 +8,11 @@
 use crate::base::time::MonoTime;
 use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Purpose;
-use crate::server::client::wake::wake_synced;
-use crate::server::{Client, Server};
 use crate::service::PersistenceContext;
 use crate::service::replication::ReplicationContext;
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::wake::wake_synced;
+use crate::state::{Client, Server};
 
 use super::aof::{self, Postpone, backup, rewrite};
 use super::cluster::setslot;

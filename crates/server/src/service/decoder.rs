@@ -13,7 +13,7 @@ use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedFrom, LoadingState};
-use crate::server::Server;
+use crate::state::Server;
 
 /// The options for decoding, from the configuration.
 pub fn load_options(server: &Server) -> LoadOptions {

@@ -16,8 +16,8 @@ use crate::dispatch::unsynced;
 use crate::persistence::aof::Trust;
 use crate::persistence::state_file::StateFile;
 use crate::replication::failover::Failover;
-use crate::server::Server;
-use crate::server::disk_stall::{AofError, DiskWait, FileCall};
+use crate::state::Server;
+use crate::state::disk_stall::{AofError, DiskWait, FileCall};
 
 use super::sync_replication::proof;
 

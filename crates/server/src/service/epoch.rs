@@ -5,8 +5,8 @@
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
 use crate::replication::Replication;
-use crate::server::propagation::{Listeners, drain_in_chunks};
-use crate::server::{Propagation, Server};
+use crate::state::propagation::{Listeners, drain_in_chunks};
+use crate::state::{Propagation, Server};
 
 use super::slot_migration::export;
 

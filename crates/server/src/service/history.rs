@@ -3,7 +3,7 @@
 use crate::base::log;
 use crate::replication::Replication;
 use crate::replication::log::Log;
-use crate::server::{Propagation, Server};
+use crate::state::{Propagation, Server};
 
 use super::aof;
 

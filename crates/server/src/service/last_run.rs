@@ -13,7 +13,7 @@ use crate::persistence::Persistence;
 use crate::persistence::last_run::{GroupFacts, LastRun, Record, Run, RunFiles, RunState};
 use crate::persistence::reserve::StateKind;
 use crate::persistence::state::{Purpose, RecordedRun};
-use crate::server::Server;
+use crate::state::Server;
 
 use super::cluster::durability;
 use super::replication::{master, stale_master};

@@ -21,12 +21,12 @@ use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
 use crate::persistence::state::{LoadedAside, LoadedFrom};
 use crate::search::Budget;
-use crate::server::context::BigArg;
-use crate::server::scripting::Freeing;
-use crate::server::{Client, ClientFlags, ClientIndex, Server};
 use crate::service::PersistenceContext;
 use crate::service::replay::replay;
 use crate::service::slot_migration::MigrationContext;
+use crate::state::context::BigArg;
+use crate::state::scripting::Freeing;
+use crate::state::{Client, ClientFlags, ClientIndex, Server};
 use crate::storage::alloc;
 use crate::time_share;
 

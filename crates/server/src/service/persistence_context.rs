@@ -6,8 +6,8 @@ use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
 use crate::replication::spool::Sharing;
-use crate::server::memory::Memory;
-use crate::server::{Identity, Propagation, Server};
+use crate::state::memory::Memory;
+use crate::state::{Identity, Propagation, Server};
 
 /// The state for writing data files. Functions that take it cannot change clients, replicas or the cluster.
 pub struct PersistenceContext<'a> {

@@ -7,7 +7,7 @@ use crate::base::log;
 use crate::base::pinned::PinnedDatabases;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::replicas::Replica;
-use crate::server::{ClientId, Server};
+use crate::state::{ClientId, Server};
 
 /// Checks the keys that were loaded from files with the setting `recorded`.
 ///

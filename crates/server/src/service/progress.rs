@@ -4,7 +4,7 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::persistence::Persistence;
 use crate::persistence::state::Purpose;
-use crate::server::Server;
+use crate::state::Server;
 
 const INTERVAL_US: u64 = 5_000_000;
 

@@ -4,8 +4,8 @@
 use crate::base::log;
 use crate::config::PropagationErrorBehavior;
 use crate::resp::CommandError;
-use crate::server::Server;
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
 
 /// Where a propagated command came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::dispatch::{backpressure, write_error};
 use crate::pubsub::Kind;
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::client::messages::{BACKLOG_MIN, note_output_at, publish, send};
-use crate::server::proxy::{Until, View};
-use crate::server::{ClientFlags, ClientIndex, Server};
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::client::messages::{BACKLOG_MIN, note_output_at, publish, send};
+use crate::state::proxy::{Until, View};
+use crate::state::{ClientFlags, ClientIndex, Server};
 
 /// While the proxy's memory account is below this many bytes, it fits within any budget and is not checked.
 const UNCHECKED_BYTES_MAX: usize = 256 * 1024;

@@ -3,9 +3,9 @@
 use crate::dispatch::{call, compression};
 use crate::resp::CommandError;
 use crate::resp::spelling::UNLINK_MOVED;
-use crate::server::context::BigArg;
-use crate::server::{ClientIndex, CommandId, Server};
 use crate::service::slot_migration::{export, import};
+use crate::state::context::BigArg;
+use crate::state::{ClientIndex, CommandId, Server};
 
 /// Like `call::replay`, for a replication stream or an AOF, where writes to slots being imported are interleaved with
 /// other writes. `bigs` holds the allocations of the long arguments in `argv`. It only saves copying them, so it need

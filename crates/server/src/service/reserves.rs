@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::source_lines::readers_of_config;
-use crate::server::Server;
+use crate::state::Server;
 
 use super::replication::master;
 

@@ -11,9 +11,9 @@ use crate::config::source_lines::readers_of_config;
 use crate::persistence::reserve::StateKind;
 use crate::pubsub::Kind;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
-use crate::server::client::messages;
-use crate::server::{Action, Server, config_rewrite};
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::messages;
+use crate::state::{Action, Server, config_rewrite};
 
 /// The exit code that is reported for a script that could not be started. With this code, the script is not retried.
 const NOT_STARTED: i32 = 2;

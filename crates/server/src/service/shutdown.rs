@@ -23,13 +23,13 @@ use crate::persistence::claims::Claims;
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::replicas::Replica;
 use crate::sentinel::{HELLO_CHANNEL, SAVED_AT_EXIT};
-use crate::server::client::messages::{publish, write_error};
-use crate::server::client::wake::{unblock_client, wait_for_end};
-use crate::server::{
-    Client, ClientFlags, ClientId, ClientIndex, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait,
-};
 use crate::service::PersistenceContext;
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::messages::{publish, write_error};
+use crate::state::client::wake::{unblock_client, wait_for_end};
+use crate::state::{
+    Client, ClientFlags, ClientId, ClientIndex, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait,
+};
 
 use super::aof::rewrite;
 use super::cluster::durability;

@@ -40,9 +40,9 @@ use crate::persistence::rdb::writer::{AccessNote, ByteSink, RdbOptions, RdbWrite
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
 use crate::replication::spool::Sharing;
-use crate::server::memory::{Memory, SCAN_WINDOW_MAX};
-use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
 use crate::service::PersistenceContext;
+use crate::state::memory::{Memory, SCAN_WINDOW_MAX};
+use crate::state::{REDIS_VERSION, Server, VALKEY_VERSION};
 use crate::storage::module::Fidelity;
 
 use super::event::Event;

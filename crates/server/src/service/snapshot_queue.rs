@@ -3,8 +3,8 @@
 
 use crate::base::log;
 use crate::keyspace::SnapshotStep;
-use crate::server::Server;
 use crate::service::PersistenceContext;
+use crate::state::Server;
 
 use super::aof::{backup, rewrite};
 use super::commit;

@@ -16,9 +16,9 @@ use crate::keyspace::leases::RecordKind;
 use crate::keyspace::{DbIndex, Freeing, Keyspace, Notify};
 use crate::resp::CommandError;
 use crate::search::Budget;
-use crate::server::migrate::InFlight;
-use crate::server::slot_migration::MoveState;
-use crate::server::{Propagation, Server};
+use crate::state::migrate::InFlight;
+use crate::state::slot_migration::MoveState;
+use crate::state::{Propagation, Server};
 
 use super::task::access::Caller;
 use super::task::writes;

@@ -1,6 +1,6 @@
 //! Client-side caching: which clients have read which keys, and which have subscribed to which prefixes. Deliberately
 //! absent: each client's options (`server::Client`) and the invalidation messages. Called by
-//! `server::client::tracking`, which sends them. <https://redis.io/docs/latest/develop/reference/client-side-caching/>
+//! `state::client::tracking`, which sends them. <https://redis.io/docs/latest/develop/reference/client-side-caching/>
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -2,7 +2,7 @@
 
 use russet_core::spec::{Flags, KeyFlags};
 use russet_node::commands::FAMILIES;
-use russet_server::server::CommandTable;
+use russet_server::state::CommandTable;
 
 use super::{MISS, expect, lease};
 use crate::hits::TABLE;

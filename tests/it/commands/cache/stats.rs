@@ -6,7 +6,7 @@ use russet_core::base::account::Account;
 use russet_core::base::rng::Rng;
 use russet_core::storage::alloc;
 use russet_data::keyspace::cache_stats::{Figure, Figures, Report};
-use russet_server::server::metrics::cache_stats::parse;
+use russet_server::state::metrics::cache_stats::parse;
 
 use super::{expect, info};
 use crate::runner::{TestNode, check, check3};

@@ -12,9 +12,9 @@ use russet_data::keyspace::cache_stats::{Figures, Report, metrics};
 
 use super::state::State;
 use crate::base::time::MonoTime;
-use crate::server::Server;
-use crate::server::metrics::info::{self, fields};
-use crate::server::metrics::latency::Histogram;
+use crate::state::Server;
+use crate::state::metrics::info::{self, fields};
+use crate::state::metrics::latency::Histogram;
 use table::{Kind, LISTS, SCALARS};
 
 pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -13,9 +13,9 @@ use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result};
 use crate::config::words::split_words;
-use crate::server::table::CommandTable;
 use crate::signals::Interruption;
 use crate::spec::Flags;
+use crate::state::table::CommandTable;
 
 /// More keys than the report lists, so that a key is rarely cut off on only some nodes of its shard.
 const KEYS_PER_NODE: &str = "32";

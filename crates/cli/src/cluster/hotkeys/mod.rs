@@ -17,9 +17,9 @@ use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
 use crate::admin::{Error, Result, bail};
 use crate::output::Outcome;
-use crate::server::table::CommandTable;
 use crate::session::Session;
 use crate::signals::Interruption;
+use crate::state::table::CommandTable;
 use load::{Load, Shard};
 use measure::{Measurement, Meter};
 

@@ -24,8 +24,8 @@ use crate::migrate::capacity;
 use crate::migrate::keys::{is_unavailable, optional};
 use crate::output::note;
 use crate::reply::send;
-use crate::server::table::CommandTable;
 use crate::session::concurrently;
+use crate::state::table::CommandTable;
 
 const DIRECTIVE: &str = "notify-keyspace-events";
 /// The value of `notify-keyspace-events` that the copy sets, in the form that CONFIG GET returns.

@@ -8,9 +8,9 @@ use memchr::memmem::Finder;
 use crate::base::glob::{self, Case};
 use crate::base::posix_regex::{BACKREFERENCE, PATTERN_BYTES_MAX, PosixRegex};
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 
 use super::read::{parse_limit, range, reply_item};
 use super::{ARRAY, READ, index, lookup, reply_index};

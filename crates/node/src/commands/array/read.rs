@@ -6,10 +6,10 @@ use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
-use crate::server::context::integer as parse_integer;
-use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::integer as parse_integer;
+use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::array::{Array, Item, Order};
 use crate::types::array;
 

@@ -4,10 +4,10 @@ use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
 use crate::keyspace::leases::Fallback;
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
-use crate::server::{ServerContext, TimeoutReply, permission};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{ServerContext, TimeoutReply, permission};
 use crate::storage::Type;
 
 use super::may_keep_record;

@@ -9,7 +9,7 @@ mod throttle;
 mod write;
 
 use crate::keyspace::{DbIndex, KeepTtl, Keyspace, Notify};
-use crate::server::{Command, Propagation, Server};
+use crate::state::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
 /// The commands of this family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.

@@ -2,11 +2,11 @@
 
 use crate::acl::{Context, Denied};
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
 use crate::service::cache_purge;
 use crate::service::search::protocol::Prefix;
 use crate::service::task::access::Caller;
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, ServerContext, permission};
 
 /// The maximum length of the prefix. It is limited because the prefix is copied for every shard.
 const PREFIX_BYTES_MAX: usize = 4096;

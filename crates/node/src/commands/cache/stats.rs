@@ -3,8 +3,8 @@
 use crate::acl::Access;
 use crate::keyspace::cache_stats;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 const READ: Access = Access { reads: true, writes: false };
 
@@ -41,6 +41,6 @@ fn stats(cx: &mut ServerContext<'_>) -> CommandResult {
                 && selector.allows_prefix(prefix, READ)
         })
     });
-    crate::server::metrics::cache_stats::emit(&mut cx.reply, &report);
+    crate::state::metrics::cache_stats::emit(&mut cx.reply, &report);
     Ok(Outcome::Done)
 }

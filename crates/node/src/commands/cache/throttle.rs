@@ -5,9 +5,9 @@
 
 use crate::base::number::parse_i64;
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::context;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::storage::{EntryRef, NewValue, Type, Value};
 use crate::types;
 

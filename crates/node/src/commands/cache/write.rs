@@ -4,9 +4,9 @@ use crate::base::time::{MonoTime, UnixMillis};
 use crate::commands::string::expiration::{Base, Expiration, Unit};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, ServerContext};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, Handler, Outcome, Propagation, ServerContext};
 use crate::storage::Type;
 use crate::types;
 

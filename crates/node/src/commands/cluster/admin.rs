@@ -8,12 +8,12 @@ use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
 use crate::commands::replication::log_role_request;
 use crate::resp::CommandError;
-use crate::server::proxy::handlers;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::replication::replica;
 use crate::service::search::SearchContext;
 use crate::service::{search, sync_replication};
 use crate::spec::*;
+use crate::state::proxy::handlers;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, context};
 
 pub(super) const CLUSTER_BUMPEPOCH: Command = Command {
     info: CommandInfo {

@@ -2,8 +2,8 @@
 
 use super::cluster_of;
 use crate::resp::CommandError;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 
 pub(super) const ASKING: Command = Command {
     info: CommandInfo {

@@ -6,8 +6,8 @@ use crate::cluster::{ClientTransport, Cluster, Endpoint};
 use crate::commands::help;
 use crate::config::EndpointType;
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 pub(super) const CLUSTER_HELP: Command = Command {
     info: CommandInfo {

@@ -6,13 +6,13 @@ use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::resp::CommandError;
-use crate::server::client::blocking::{Block, TimeoutReply};
-use crate::server::slot_migration::SlotMigration;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::slot_migration::import::Proposal;
 use crate::service::slot_migration::leftovers::is_trimming;
 use crate::service::slot_migration::{MigrationContext, export, export_redis, import, tasks};
 use crate::spec::*;
+use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::slot_migration::SlotMigration;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 
 const FLAGS: Flags = Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE);
 

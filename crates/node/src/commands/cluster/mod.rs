@@ -11,8 +11,8 @@ mod slots;
 
 use crate::cluster::Cluster;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] =

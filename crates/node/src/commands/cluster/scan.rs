@@ -7,11 +7,11 @@ use crate::cluster::slots::SlotSet;
 use crate::commands::elements::scan_cursor;
 use crate::commands::generic::scan::{Walk, expire_separately};
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::proxy::cursor::{self, TABLE_OFFSET_BITS};
-use crate::server::scan_cursor::parse_scan_cursor;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::proxy::cursor::{self, TABLE_OFFSET_BITS};
+use crate::state::scan_cursor::parse_scan_cursor;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::storage::Type;
 
 pub(super) const CLUSTERSCAN: Command = Command {

@@ -6,8 +6,8 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::config::SlotStats;
 use crate::keyspace::DbIndex;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, context};
 
 pub(super) const CLUSTER_SLOT_STATS: Command = Command {
     info: CommandInfo {

@@ -7,12 +7,12 @@ use crate::cluster::node::MYSELF;
 use crate::cluster::{Cluster, SlotAction};
 use crate::commands::replication::log_role_request;
 use crate::resp::CommandError;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 use crate::service::cluster::{repair, setslot};
 use crate::service::slot_migration::leftovers::end_leftovers_in;
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 
 /// How many milliseconds CLUSTER SETSLOT waits for this master's replicas if the request has no TIMEOUT option.
 const SETSLOT_TIMEOUT_MS: u64 = 2000;

@@ -3,11 +3,11 @@
 use crate::base::commit::CommitEpoch;
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::server::client::describe::describe;
-use crate::server::client::wake;
-use crate::server::context;
-use crate::server::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, PauseCause, ServerContext};
 use crate::spec::*;
+use crate::state::client::describe::describe;
+use crate::state::client::wake;
+use crate::state::context;
+use crate::state::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, PauseCause, ServerContext};
 
 use super::filter::{Filter, Skip};
 use super::tracking;

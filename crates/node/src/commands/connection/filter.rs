@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::server::client::describe::flag_letters;
-use crate::server::context::{self, Args};
-use crate::server::{Client, ClientFlags, ClientId, Server, ServerContext};
+use crate::state::client::describe::flag_letters;
+use crate::state::context::{self, Args};
+use crate::state::{Client, ClientFlags, ClientId, Server, ServerContext};
 
 /// Whether the calling client is excluded. SKIPME overrides the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,13 +7,13 @@ mod tracking;
 use crate::acl::{Context, DEFAULT_USER};
 use crate::base::shown::shown;
 use crate::resp::{CommandError, Proto};
-use crate::server::client::transaction;
-use crate::server::{
-    self, Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, context, permission,
-};
 use crate::service::disk_stall;
 use crate::service::slot_migration::{MigrationContext, export_redis};
 use crate::spec::*;
+use crate::state::client::transaction;
+use crate::state::{
+    self, Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, context, permission,
+};
 
 use super::pubsub;
 use super::server::module::write_list as write_modules;
@@ -302,7 +302,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     cx.server.monitors.retain(|&monitor| monitor != id);
     pubsub::unsubscribe_from_all(&mut cx.server.clients, &mut cx.server.pubsub, id);
-    server::client::tracking::disable(cx.server, id);
+    state::client::tracking::disable(cx.server, id);
     permission::log_out(cx.server, id);
     let client = cx.client();
     let gone = [

@@ -6,11 +6,11 @@ use std::ops::Bound;
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::server::client::tracking::{self, TrackingOptions};
-use crate::server::context::Args;
-use crate::server::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::memory::accumulation::check_client_state;
 use crate::spec::*;
+use crate::state::client::tracking::{self, TrackingOptions};
+use crate::state::context::Args;
+use crate::state::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, ServerContext};
 
 pub(super) const CLIENT_CACHING: Command = Command {
     info: CommandInfo {

@@ -5,9 +5,9 @@ use crate::commands::help;
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 
 const FLAG: Argument = token("no-evict", "NO-EVICT");
 const SUBCOMMAND: CommandInfo = CommandInfo {

@@ -3,9 +3,9 @@
 use crate::base::shown::shown;
 use crate::keyspace::{Freeing, Notify};
 use crate::resp::CommandError;
-use crate::server::context;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 
 pub(super) const EXPIRE: Command = Command {
     info: CommandInfo {

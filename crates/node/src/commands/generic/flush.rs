@@ -3,14 +3,14 @@
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::resp::CommandError;
-use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
-use crate::server::proxy::handlers;
-use crate::server::{
-    ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason, context,
-};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::{PersistenceContext, aof, commit, snapshot, snapshot_queue};
 use crate::spec::*;
+use crate::state::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
+use crate::state::proxy::handlers;
+use crate::state::{
+    ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason, context,
+};
 
 pub(super) const DBSIZE: Command = Command {
     info: CommandInfo {

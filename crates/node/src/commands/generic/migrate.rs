@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::client::blocking::{Block, TimeoutReply};
-use crate::server::context::{self, Args};
-use crate::server::migrate::{Target, Transfer};
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::cluster::migrate;
 use crate::spec::*;
+use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::context::{self, Args};
+use crate::state::migrate::{Target, Transfer};
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 /// The default I/O timeout, in milliseconds.
 const TIMEOUT_MS: i64 = 1000;

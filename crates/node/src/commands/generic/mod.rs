@@ -10,9 +10,9 @@ mod sort;
 
 use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify};
 use crate::resp::CommandError;
-use crate::server::context::{self, Args};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{self, Args};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value};
 
 /// The commands of this family.

@@ -3,8 +3,8 @@
 use crate::commands::help;
 use crate::keyspace::{AccessPolicy, lru};
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{Encoding, EntryRef, Type};
 use crate::types;
 

@@ -5,11 +5,11 @@ use crate::base::time::UnixMillis;
 use crate::commands::elements::scan_cursor;
 use crate::keyspace::{Db, DbIndex, KeyFilter};
 use crate::resp::{CommandError, Reply};
-use crate::server::Propagation;
-use crate::server::context::Args;
-use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::Propagation;
+use crate::state::context::Args;
+use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 
 /// The number of empty buckets that may be skipped per requested key.
 const BUCKETS_PER_KEY: i64 = 10;

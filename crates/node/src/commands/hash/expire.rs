@@ -10,8 +10,8 @@ use crate::commands::subkey_expiry::{
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::EntryMut;
 use crate::types::hash::{self, FieldTtl, HashRef};
 use crate::types::hash_template::TemplateRange;

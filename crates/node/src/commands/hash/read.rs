@@ -9,9 +9,9 @@ use crate::commands::elements::{
 use crate::commands::unexpired::{copy_unexpired, draw_unexpired};
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
-use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::EntryRef;
 use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;

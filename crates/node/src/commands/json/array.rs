@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use crate::base::number::parse_i64;
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::json::{Budget, Container, Document, Error, Growth, Path, Value};
 
 use super::inspect::read_matches;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::json::{Budget, Document, Error, Formatter, Item, Kind, Path, Style};
 
 use super::reply::{self, Format};

@@ -1,8 +1,8 @@
 //! Commands that describe values. They differ in how they report a missing key, a missing path and a wrong type.
 
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::json::{Budget, Container, Path, Value};
 
 use super::{

@@ -19,8 +19,8 @@ pub mod set;
 use crate::base::log;
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::server::DataContext;
 use crate::spec::*;
+use crate::state::DataContext;
 use crate::types::json::{self, Budget, Document, Growth, Kind, Path, Value};
 use crate::types::module;
 

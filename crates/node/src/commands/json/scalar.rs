@@ -1,8 +1,8 @@
 //! Commands that change numbers, strings and booleans.
 
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::json::{Budget, Formatter, Growth, Kind, Number, Operator, Path, Style, Value};
 
 use super::{GROWING_WRITE, LEGACY_ROOT, Update, WRITE, last_result, parse_operand, reply, wrong_value_type};

@@ -10,10 +10,10 @@ use smallvec::SmallVec;
 
 use crate::keyspace::{Db, Notify};
 use crate::resp::{CommandError, Reply};
-use crate::server::context::{Args, integer as parse_integer};
-use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{Args, integer as parse_integer};
+use crate::state::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::listpack::{Needle, Order};
 use crate::storage::quicklist::{Entry, NodeLimits};
 use crate::storage::{EntryMut, Type};

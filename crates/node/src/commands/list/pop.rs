@@ -2,9 +2,9 @@
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::context::{Args, integer as parse_integer, timeout_ms};
-use crate::server::{Block, Command, CommandResult, DataContext, Handler, Outcome, TimeoutReply};
 use crate::spec::*;
+use crate::state::context::{Args, integer as parse_integer, timeout_ms};
+use crate::state::{Block, Command, CommandResult, DataContext, Handler, Outcome, TimeoutReply};
 use crate::storage::Type;
 use crate::types::list::{self, End};
 

@@ -3,9 +3,9 @@
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::context::timeout_ms;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::timeout_ms;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types::list::{self, End};
 

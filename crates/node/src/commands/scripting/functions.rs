@@ -9,9 +9,9 @@ use crate::dispatch::script_libraries::{self as libraries, OnLibrary};
 use crate::persistence::rdb::functions;
 use crate::resp::{CommandError, Reply};
 use crate::scripting::{Kind, Library, Run};
-use crate::server::scripting::{Freeing, ScriptRequest};
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::scripting::{Freeing, ScriptRequest};
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::{EVAL_FLAGS, KEYS, KEYS_READ, kill, split_keys};
 use crate::commands::help;

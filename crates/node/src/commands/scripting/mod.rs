@@ -9,10 +9,10 @@ use crate::base::texts::Texts;
 use crate::dispatch::gates;
 use crate::resp::CommandError;
 use crate::scripting::{Kind, Run, Sha, Shebang, Stay, Words};
-use crate::server::scripting::{Freeing, ScriptRequest, Scripting};
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 use crate::service::memory::accumulation::check_script_cache;
 use crate::spec::*;
+use crate::state::scripting::{Freeing, ScriptRequest, Scripting};
+use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 
 use super::help;
 

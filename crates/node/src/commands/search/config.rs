@@ -3,8 +3,8 @@
 use crate::commands::server::config::set_directives;
 use crate::config::set;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::READ;
 

@@ -6,13 +6,13 @@ use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
 use crate::search::error::is_duplicate_field;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
 use crate::service::search::definitions::{self, Edit, Framing, Listing};
 use crate::service::search::purge::DropTask;
 use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 
 use super::{GROWING_WRITE, READ, WRITE, idempotent, is_replayed};
 

@@ -6,8 +6,8 @@ pub mod query;
 pub mod shard;
 pub(crate) mod vocabulary;
 
-use crate::server::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 
 const READ: CommandInfo = CommandInfo {
     group: Group::Module,

@@ -2,14 +2,14 @@
 
 use crate::resp::CommandError;
 use crate::search::plan::Kind;
-use crate::server::context::{self, Args};
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::search::access::Caller;
 use crate::service::search::cursor::{self, Page};
 use crate::service::search::query::QueryTask;
 use crate::service::search::vocabulary::explain;
 use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
+use crate::state::context::{self, Args};
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::READ;
 

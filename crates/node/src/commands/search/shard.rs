@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::keyspace::indexes::Origin;
 use crate::resp::CommandError;
 use crate::search::catalog::Catalog;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, context, permission};
 use crate::service::search::protocol::{self, Request};
 use crate::service::search::shard::Execution;
 use crate::service::search::{SearchContext, definitions, scheduler};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, context, permission};
 
 use super::{READ, is_replayed};
 

@@ -1,10 +1,10 @@
 //! Commands for synonyms and spelling dictionaries.
 
 use crate::search::vocabulary::WordChange;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 use crate::service::search::access::Caller;
 use crate::service::search::vocabulary::{change_words, dump_dictionary, dump_synonyms};
 use crate::spec::*;
+use crate::state::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 
 use super::{GROWING_WRITE, READ, WRITE, idempotent, is_replayed};
 

@@ -4,10 +4,10 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::commands::help;
 use crate::persistence::aof::manifest::path_of;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 use crate::service::PersistenceContext;
 use crate::service::aof::backup;
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 
 pub(super) const BACKUP: Command = Command {
     info: CommandInfo {

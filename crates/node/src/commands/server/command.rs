@@ -3,9 +3,9 @@
 use crate::base::account::Account;
 use crate::base::glob::{self, Case};
 use crate::resp::{CommandError, Output, Reply};
-use crate::server::table::CommandEntry;
-use crate::server::{Command, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::table::CommandEntry;
+use crate::state::{Command, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
 use crate::storage::Shared;
 
 use crate::commands::help;
@@ -166,7 +166,7 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
     }
     let info = table.entry(id).info();
     if info.name == "exec" && request.len() > 1 {
-        let positions = crate::server::exec_conditions::positions(request);
+        let positions = crate::state::exec_conditions::positions(request);
         return Ok(positions.map(|at| (at, KeyFlags::RO.or(KeyFlags::ACCESS))).collect());
     }
     if info.keys.iter().all(|spec| spec.flags.has(KeyFlags::NOT_KEY)) {

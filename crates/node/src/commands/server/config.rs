@@ -9,11 +9,11 @@ use crate::config::{Config, Directive, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::resp::CommandError;
-use crate::server::{
-    Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply, config_rewrite, next_start,
-};
 use crate::service::{PersistenceContext, aof, snapshot};
 use crate::spec::*;
+use crate::state::{
+    Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply, config_rewrite, next_start,
+};
 
 use crate::commands::help;
 

@@ -5,10 +5,10 @@ use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::commands::help;
 use crate::resp::{CommandError, Reply};
-use crate::server::context::Args;
-use crate::server::metrics::hotkeys::{self, Session, SessionOptions};
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::metrics::hotkeys::{self, Session, SessionOptions};
+use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
 
 pub(super) const HOTKEYS: Command = Command {
     info: CommandInfo {

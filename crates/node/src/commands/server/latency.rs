@@ -1,9 +1,9 @@
 //! LATENCY: latency spikes and per-command histograms.
 
 use crate::resp::CommandError;
-use crate::server::metrics::latency::{EventSeries, Spike};
-use crate::server::{Command, CommandId, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::metrics::latency::{EventSeries, Spike};
+use crate::state::{Command, CommandId, CommandResult, Handler, Outcome, ServerContext};
 
 use crate::commands::help;
 

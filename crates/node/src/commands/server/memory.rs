@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 
 use crate::keyspace::{Db, DbIndex};
 use crate::resp::{CommandError, Reply};
-use crate::server::context::Args;
-use crate::server::metrics::info::{MemoryUse, excess, human, ratio};
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::metrics::info::{MemoryUse, excess, human, ratio};
+use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::storage::{EntryRef, Value, alloc};
 
 use crate::commands::help;

@@ -13,12 +13,12 @@ mod slowlog;
 
 use crate::dispatch::gates;
 use crate::resp::CommandError;
-use crate::server::proxy::handlers;
-use crate::server::{
-    ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
-};
 use crate::service::shutdown;
 use crate::spec::*;
+use crate::state::proxy::handlers;
+use crate::state::{
+    ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
+};
 
 /// The commands of this family.
 pub const COMMANDS: &[Command] = &[
@@ -61,8 +61,8 @@ const INFO_COMMAND: Command = Command {
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
     crate::service::replication::stale_master::note_info_request(cx.server, cx.client);
-    let mut text = crate::server::metrics::info::text_for(cx.server, Some(cx.client), &cx.argv[1..]);
-    if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
+    let mut text = crate::state::metrics::info::text_for(cx.server, Some(cx.client), &cx.argv[1..]);
+    if cx.client().flags.has(crate::state::ClientFlags::PROXY) {
         text = handlers::info(cx.server, &text);
     }
     // Error codes can contain arbitrary bytes chosen by scripts.
@@ -91,7 +91,7 @@ const LOLWUT: Command = Command {
 };
 fn lolwut(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.len() > 2 && cx.argv[1].eq_ignore_ascii_case(b"version") {
-        crate::server::context::integer(cx.argv[2])?;
+        crate::state::context::integer(cx.argv[2])?;
     }
     // A cellular automaton, grown downwards from a few random seeds.
     let rule = [30u8, 54, 90, 110, 150][cx.server.rng.below(5) as usize];

@@ -6,8 +6,8 @@ use crate::base::quote::quoted;
 use crate::config::built_in::ALL_MODULES;
 
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use crate::commands::help;
 

@@ -2,11 +2,11 @@
 
 use crate::base::log;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::aof::rewrite::{self, RewriteRefusal};
 use crate::service::snapshot::{self, SaveRefusal};
 use crate::service::snapshot_queue;
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 const IN_PROGRESS: &str = "Background save already in progress";
 

@@ -1,9 +1,9 @@
 //! SLOWLOG and COMMANDLOG: the latest commands that were slow, or large.
 
 use crate::resp::CommandError;
-use crate::server::metrics::commandlog::LogKind;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
+use crate::state::metrics::commandlog::LogKind;
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use crate::commands::help;
 

@@ -10,9 +10,9 @@ use crate::commands::subkey_expiry::{
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::hash::FieldTtl;
 use crate::types::subkey;
 

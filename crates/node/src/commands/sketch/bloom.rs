@@ -3,9 +3,9 @@
 use crate::base::number::{parse_f64, parse_i64};
 use crate::config::{Config, ErrorRate};
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::sketch::bloom::{AddError, Bloom, BloomParameters};
 use crate::types::sketch::{self, BadChunk, CreateError, Layered, Sketch};
 

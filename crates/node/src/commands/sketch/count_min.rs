@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 use crate::base::number::{parse_f64, parse_i64};
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::sketch::CreateError;
 use crate::types::sketch::count_min::{CELL_SIZE, CountMin};
 

@@ -5,9 +5,9 @@ use smallvec::SmallVec;
 use crate::base::number::parse_i64;
 use crate::config::Config;
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::sketch::cuckoo::{Compaction, Cuckoo, CuckooParameters, InsertError, LAYERS_MAX};
 use crate::types::sketch::{self, CreateError, Layered, Sketch};
 

@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use crate::base::number::parse_f64;
 use crate::commands::elements::reply_double;
 use crate::resp::Reply;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::sketch::topk::{DEPTH_MAX, INCREMENT_MAX, K_MAX, TopK, TopKParameters};
 
 use super::{

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::stream::{Deletion, References, Stream, StreamId};
 use crate::types::stream;
 

@@ -3,9 +3,9 @@
 use crate::commands::help;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{Object, Type};
 use crate::types::stream;

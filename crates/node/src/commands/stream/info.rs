@@ -3,9 +3,9 @@
 use crate::base::shown::shown;
 use crate::commands::help;
 use crate::resp::{CommandError, Reply};
-use crate::server::context::integer as parse_integer;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::integer as parse_integer;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::types::stream;
 

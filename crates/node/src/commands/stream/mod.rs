@@ -13,8 +13,8 @@ mod trim;
 
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
-use crate::server::{Command, DataContext};
 use crate::spec::*;
+use crate::state::{Command, DataContext};
 use crate::storage::stream::{Entry, NodeLimits, Stream, StreamId};
 use crate::storage::{EntryMut, Type};
 use crate::types::stream::{self, parse_id, parse_id_or_end};

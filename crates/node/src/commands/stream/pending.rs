@@ -6,9 +6,9 @@ use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::context::{Args, integer as parse_integer};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{Args, integer as parse_integer};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::stream::{ConsumerGroup, Deletion, Pending, StreamId};
 
 use super::delete::{IdsOptions, Removals, code, record_deleted};

@@ -1,10 +1,10 @@
 //! Reading entries by their IDs.
 
 use crate::resp::{CommandError, Reply};
-use crate::server::context::Args;
-use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::stream::{Entry, StreamId};
 use crate::types::stream;
 

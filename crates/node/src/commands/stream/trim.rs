@@ -3,8 +3,8 @@
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::DataContext;
-use crate::server::context::integer;
+use crate::state::DataContext;
+use crate::state::context::integer;
 use crate::storage::stream::trimmed::Trimmed;
 use crate::storage::stream::{References, Stream, StreamId, Threshold, Trim};
 

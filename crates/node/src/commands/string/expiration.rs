@@ -2,7 +2,7 @@
 
 use crate::base::time::UnixMillis;
 use crate::resp::CommandError;
-use crate::server::context::{Args, integer};
+use crate::state::context::{Args, integer};
 
 /// An unparsed expiry argument. It is parsed only when needed.
 #[derive(Clone, Copy, Debug)]

@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use crate::resp::CommandError;
-use crate::server::context::Args;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types;
 

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use crate::resp::{Output, Reply};
-use crate::server::sliced::{Header, SlicedReply, Step};
-use crate::server::{CommandResult, DataContext, Outcome};
+use crate::state::sliced::{Header, SlicedReply, Step};
+use crate::state::{CommandResult, DataContext, Outcome};
 use crate::storage::alloc::good_size;
 use crate::storage::compressed::Compressed;
 use crate::storage::{Encoding, Type, Value};

@@ -14,9 +14,9 @@ use std::iter::once;
 
 use crate::keyspace::Notify;
 use crate::resp::{CommandError, Reply};
-use crate::server::context::integer as parse_integer;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::integer as parse_integer;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{EntryMut, EntryRef, Object, Type, Value};
 use crate::types;
 use crate::types::bitmap::new_bytes;

@@ -4,9 +4,9 @@ use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
-use crate::server::context::{Args, integer as parse_integer};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{Args, integer as parse_integer};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Type, Value};
 use crate::types;
 

@@ -3,9 +3,9 @@
 
 use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
 use crate::resp::CommandError;
-use crate::server::context::{Args, integer as parse_integer};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{Args, integer as parse_integer};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{EntryMut, Type};
 use crate::types;
 

@@ -8,8 +8,8 @@ use crate::base::hash::KeyOrder;
 use crate::keyspace::Notify;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types::module;
 

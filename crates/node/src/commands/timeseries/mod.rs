@@ -11,9 +11,9 @@ use russet_timeseries::{DuplicatePolicy, Error, Sample, Series};
 
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::server::{CommandResult, DataContext, Outcome};
 use crate::service::timeseries::{command_error, latest_of};
 use crate::spec::*;
+use crate::state::{CommandResult, DataContext, Outcome};
 use crate::types::module;
 use crate::types::timeseries::read_series;
 

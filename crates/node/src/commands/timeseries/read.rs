@@ -7,10 +7,10 @@ use super::range::reply_range;
 use super::{KEY, LATEST, NO_KEY, READ, default_policy, latest, lookup, rules, run, view};
 use crate::base::number::format_f64;
 use crate::resp::Reply;
-use crate::server::client::blocking::{Block, TimeoutReply};
-use crate::server::{Command, DataContext, Handler, Outcome};
 use crate::service::timeseries::{write_labels, write_last};
 use crate::spec::*;
+use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::{Command, DataContext, Handler, Outcome};
 use crate::storage::Type;
 
 pub(crate) const COMMANDS: &[Command] = &[TS_GET, TS_INFO, TS_READ];

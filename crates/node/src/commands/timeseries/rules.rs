@@ -7,8 +7,8 @@ use russet_timeseries::{Error, Key, Rule, Series, arguments};
 
 use super::{NO_KEY, WRITE, WRITTEN_KEY, changed, reply_ok, run, update, view};
 use crate::keyspace::Db;
-use crate::server::{Command, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, DataContext, Handler, Outcome};
 use crate::storage::OwnedEntry;
 use crate::types::module;
 use crate::types::timeseries::read_series;

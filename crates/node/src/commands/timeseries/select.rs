@@ -3,11 +3,11 @@
 use super::range::{AGGREGATION, COUNT, FROM, TIMES, TO, VALUES};
 use super::{LATEST, READ};
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
 use crate::service::task::scheduler;
 use crate::service::task::shards::is_alone;
 use crate::service::timeseries::{LabelQuery, ShardRequest};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, Handler, ServerContext, permission};
 
 pub(crate) const COMMANDS: &[Command] = &[TS_MGET, TS_MRANGE, TS_MREVRANGE, TS_QUERYINDEX, TS_QUERYLABELS, TS_SELECT];
 

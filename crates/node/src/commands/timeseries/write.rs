@@ -8,8 +8,8 @@ use super::create::{CHUNK_SIZE, ENCODING, IGNORE, LABELS, POLICY, RETENTION, cre
 use super::{KEY, NO_KEY, WRITE, WRITTEN_KEY, WRONG_TYPE, changed, default_policy, failure, rules, run, update, view};
 use crate::base::number::{Decimal, parse_f64};
 use crate::keyspace::Db;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 
 pub(crate) const COMMANDS: &[Command] = &[TS_ADD, TS_MADD, TS_INCRBY, TS_DECRBY, TS_DEL];
 

@@ -11,8 +11,8 @@ use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_doubl
 use crate::keyspace::Db;
 use crate::replication::features::Feature;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::OwnedEntry;
 use crate::storage::vectors::{Quantization, VectorSet};
 use crate::types::vectors::{self, DIM_MAX};

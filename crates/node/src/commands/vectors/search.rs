@@ -3,10 +3,10 @@
 use crate::base::number::{parse_f64, parse_i64};
 use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
-use crate::server::context::Args;
-use crate::server::workers::LongWork;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::Args;
+use crate::state::workers::LongWork;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::vectors::{self, Near, Stored, VectorSet};
 use crate::types::filter::Filter;
 use crate::types::vectors::EF_MAX;

@@ -16,8 +16,8 @@ use crate::commands::elements::{
 };
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, OwnedEntry, Type};
 use crate::types::Limits;

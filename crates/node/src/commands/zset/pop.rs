@@ -4,10 +4,10 @@ use crate::base::number;
 use crate::commands::elements::{reply_double, reply_element};
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::client::blocking::{Block, TimeoutReply};
-use crate::server::context::{self, Args};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::context::{self, Args};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types::zset::{self, Direction, ZsetRef};
 

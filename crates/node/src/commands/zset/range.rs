@@ -7,10 +7,10 @@ use crate::commands::elements::{reply_double, reply_element};
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
-use crate::server::context::{self, Args};
-use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::state::context::{self, Args};
+use crate::state::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types::zset::{self, Direction, LexBound, ZsetRef};
 

@@ -11,8 +11,8 @@ use crate::commands::elements::reply_double;
 use crate::commands::subkey_expiry::MEMBERS;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::spec::*;
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::types::zset::{self, Direction, ZsetRef};
 
 /// The maximum number of members in one propagated command.

@@ -8,7 +8,7 @@ use crate::base::account::Charge;
 use crate::net::connection::{Connection, Peer};
 use crate::node::ReadBatch;
 use crate::resp::output::Detached;
-use crate::server::{ClientId, ClientIndex};
+use crate::state::{ClientId, ClientIndex};
 use crate::storage::Incoming;
 use crate::tls::failure::HandshakeFailure;
 

@@ -7,8 +7,8 @@ use crate::net::clients::NOT_DRAINED;
 use crate::net::connection::{Connection, Peer};
 use crate::net::{MainLoop, SHUTDOWN_WRITES_MAX, WRITTEN_PER_TURN};
 use crate::resp::output::SLICE_BYTES;
-use crate::server::client::UNREPORTED_BYTES_MAX;
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::state::client::UNREPORTED_BYTES_MAX;
+use crate::state::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share;
 
 /// The output window. The main thread passes no further output of a client to its I/O thread while that thread holds

@@ -11,7 +11,7 @@ use crate::net::clients::REMAINDER_MAX;
 use crate::net::connection::Socket;
 use crate::net::{SLICES, WRITTEN_PER_TURN};
 use crate::resp::output::{Chunk, Detached};
-use crate::server::client::UNREPORTED_BYTES_MAX;
+use crate::state::client::UNREPORTED_BYTES_MAX;
 use crate::storage::alloc;
 
 #[derive(Default)]

@@ -21,7 +21,7 @@ use crate::net::departed::Departed;
 use crate::net::handshakes::ReadyHandshakes;
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::resp::output::Detached;
-use crate::server::ClientIndex;
+use crate::state::ClientIndex;
 use crate::storage::{Incoming, alloc};
 use crate::tls::failure::HandshakeFailure;
 

@@ -27,8 +27,8 @@ use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::backup::BackupState;
 use crate::persistence::{Backup, Persistence};
 use crate::resp::CommandError;
-use crate::server::Server;
-use crate::server::client::wake::refuse_aof_waiter;
+use crate::state::Server;
+use crate::state::client::wake::refuse_aof_waiter;
 
 use super::rewrite;
 use crate::service::{PersistenceContext, aof, snapshot};

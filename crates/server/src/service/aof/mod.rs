@@ -55,16 +55,16 @@ use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
 use crate::persistence::state::LoadedFrom;
 use crate::replication::Replication;
-use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
-use crate::server::memory::BUDGET_MIN;
-use crate::server::{Propagation, Server};
 use crate::service::PersistenceContext;
+use crate::state::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
+use crate::state::memory::BUDGET_MIN;
+use crate::state::{Propagation, Server};
 
 use super::{epoch, lineage, snapshot};
 use crate::dispatch::unsynced;
 
 /// Recomputes whether writes are propagated and whether replies are held, after a change of the AOF's state.
-pub use crate::server::apply::follow_consumers as follow;
+pub use crate::state::apply::follow_consumers as follow;
 
 /// The interval of `everysec`, and the delay between retries after a failure.
 const SECOND_US: u64 = 1_000_000;

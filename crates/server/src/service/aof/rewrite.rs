@@ -42,8 +42,8 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::{Purpose, Running};
-use crate::server::Server;
 use crate::service::workers;
+use crate::state::Server;
 
 use super::backup;
 use crate::service::slot_migration::import;

@@ -2,8 +2,8 @@
 
 use crate::cluster::failback::FailbackFacts;
 use crate::replication::replicas::Replica;
-use crate::server::Server;
 use crate::service::sync_replication::master::is_successor;
+use crate::state::Server;
 
 /// The client name by which `russet cluster restore` postpones a failback.
 pub const RESTORE_CLIENT_NAME: &str = "russet-restore";

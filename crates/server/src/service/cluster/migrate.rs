@@ -13,10 +13,10 @@ use crate::config::Config;
 use crate::keyspace::{Keyspace, Notify};
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
-use crate::server::client::wake;
-use crate::server::migrate::{Migrations, Sent, Target, Transfer, Way};
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{Action, Server};
+use crate::state::client::wake;
+use crate::state::migrate::{Migrations, Sent, Target, Transfer, Way};
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{Action, Server};
 
 use crate::dispatch::deliver;
 

@@ -21,10 +21,10 @@ use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::persistence::last_run::LastRun;
 use crate::pubsub::Kind;
-use crate::server::client::messages::{publish, send};
-use crate::server::slot_migration::SlotMigrations;
-use crate::server::{ClientFlags, ClientId, PauseCause, Server};
 use crate::service::slot_migration::MigrationContext;
+use crate::state::client::messages::{publish, send};
+use crate::state::slot_migration::SlotMigrations;
+use crate::state::{ClientFlags, ClientId, PauseCause, Server};
 
 use super::disk_stall;
 use super::replication::replica;

@@ -8,8 +8,8 @@ use crate::base::log;
 use crate::keyspace::Notify;
 use crate::pubsub::Kind;
 use crate::resp::Proto;
-use crate::server::proxy::is_relayed;
-use crate::server::{Client, ClientFlags, ClientId, Server};
+use crate::state::proxy::is_relayed;
+use crate::state::{Client, ClientFlags, ClientId, Server};
 
 /// The `lib-name` of StackExchange.Redis. Applications may append a suffix.
 const STACK_EXCHANGE_LIB_NAME: &[u8] = b"SE.Redis";

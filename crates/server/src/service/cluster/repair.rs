@@ -7,9 +7,9 @@
 
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
-use crate::server::client::wake;
-use crate::server::migrate::Migrations;
-use crate::server::{ClientId, Server};
+use crate::state::client::wake;
+use crate::state::migrate::Migrations;
+use crate::state::{ClientId, Server};
 
 /// A repair is over when no key has arrived for this long.
 const QUIET_US: u64 = 1_000_000;

@@ -11,13 +11,13 @@ use crate::dispatch::redirect::redirect_blocked;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
-use crate::server::client::wake::{change_wait, unblock_client, waits_for};
-use crate::server::proxy::View;
-use crate::server::slot_transfer::functions_for;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientId, Propagation, Server};
 use crate::service::sync_replication;
+use crate::state::client::blocking::{Block, SlotChange, TimeoutReply};
+use crate::state::client::wake::{change_wait, unblock_client, waits_for};
+use crate::state::proxy::View;
+use crate::state::slot_transfer::functions_for;
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{ClientId, Propagation, Server};
 
 pub use crate::service::slot_migration::has_keys;
 

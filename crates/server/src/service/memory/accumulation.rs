@@ -6,9 +6,9 @@
 
 use crate::base::account::Account;
 use crate::resp::CommandError;
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::client::messages::BACKLOG_MIN;
+use crate::state::{ClientFlags, ClientId, Server};
 
 /// A script is stored as its source, and again in compiled form.
 const SCRIPT_COPIES: usize = 2;

@@ -7,10 +7,10 @@
 use crate::base::account::Account;
 use crate::base::log;
 use crate::dispatch::backpressure;
-use crate::server::Server;
-use crate::server::memory::{BACKLOGGED, Backlog, Budget};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
+use crate::state::Server;
+use crate::state::memory::{BACKLOGGED, Backlog, Budget};
 
 /// Writers resume once a backlog is this far below its limit, or `1 / DRAIN_DIVISOR` of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;

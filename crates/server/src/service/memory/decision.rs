@@ -5,7 +5,7 @@
 //!   |------------|------------|------------|      the margin is `limit - high`; each step is half of it
 //! ```
 //! From one margin below `target`, the process is *near* its limit, and writers pay for defragmentation
-//! (`server::paid_defrag`). Above `target`, the lazy-free thread purges the allocator's unused pages, and writers wait
+//! (`state::paid_defrag`). Above `target`, the lazy-free thread purges the allocator's unused pages, and writers wait
 //! for that thread. Above `high`, the event loop purges them itself, and spills unsent replies to a file. Once those
 //! waits can gain nothing more, cursors and paused clients that do not read are closed, and then the data are capped:
 //! evicted if the policy allows, and otherwise kept from growing. If the process still grows above `critical`, the
@@ -16,10 +16,10 @@
 //! when the resident memory grows, and nothing waits for the resident size to fall.
 
 use crate::base::host::Slack;
-use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::memory::UNLIMITED;
-use crate::server::paid_defrag::Pages;
-use crate::server::pressure::Level;
+use crate::state::client::messages::BACKLOG_MIN;
+use crate::state::memory::UNLIMITED;
+use crate::state::paid_defrag::Pages;
+use crate::state::pressure::Level;
 
 /// The margin is `1 / MARGIN_DIVISOR` of the limit, clamped to `MARGIN_MIN..=MARGIN_MAX`.
 const MARGIN_DIVISOR: usize = 16;

@@ -1,5 +1,5 @@
 //! Keeps the working memory within its budget, and the process within its limit. Deliberately absent: the accounts
-//! themselves (`server::memory`) and eviction (`dispatch::memory`). Called by `node`.
+//! themselves (`state::memory`) and eviction (`dispatch::memory`). Called by `node`.
 
 pub mod accumulation;
 mod backlog;
@@ -12,8 +12,8 @@ pub mod uploads;
 
 use crate::base::account::Account;
 use crate::dispatch::memory;
-use crate::server::Server;
-use crate::server::client::messages;
+use crate::state::Server;
+use crate::state::client::messages;
 use crate::storage::alloc;
 use crate::time_share;
 

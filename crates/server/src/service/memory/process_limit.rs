@@ -10,9 +10,9 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::dispatch::defrag;
-use crate::server::Server;
-use crate::server::memory::{Memory, UNLIMITED};
-use crate::server::pressure::Pressure;
+use crate::state::Server;
+use crate::state::memory::{Memory, UNLIMITED};
+use crate::state::pressure::Pressure;
 use crate::storage::alloc;
 use crate::storage::arena::purge_completely;
 

@@ -4,12 +4,12 @@ use super::decision::{ABORTED_MIN, RELEASED_MIN, Relief};
 use crate::base::account::Account;
 use crate::base::log;
 use crate::resp::output::spill::spilled_bytes;
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::search::Search;
-use crate::server::{Client, ClientFlags, Server};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::search::Search;
+use crate::state::{Client, ClientFlags, Server};
 
 /// The default maximum of `net.ipv4.tcp_wmem`.
 const SEND_BUFFER_MAX: usize = 4 << 20;

@@ -4,10 +4,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use crate::resp::output::spill::{FatalSize, SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::pressure::{self, Level};
-use crate::server::{ClientFlags, Clients, Server};
 use crate::service::snapshot;
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::pressure::{self, Level};
+use crate::state::{ClientFlags, Clients, Server};
 
 /// How long a failed save is retried after replies were deleted from a full disk. Writes are refused until one succeeds.
 const SAVE_RETRY_US: u64 = 60_000_000;

@@ -4,7 +4,7 @@
 
 use super::uploads;
 use crate::dispatch::backpressure;
-use crate::server::Server;
+use crate::state::Server;
 
 /// Begins or ends the wait. The resumed writers execute later in the same turn, before any new input is read.
 pub(super) fn regulate(server: &mut Server) {

@@ -1,10 +1,10 @@
-//! Applies `server::uploads` to the clients: a long argument is read only when there is room for it. Called by `node`
+//! Applies `state::uploads` to the clients: a long argument is read only when there is room for it. Called by `node`
 //! after each input.
 
-use crate::server::client::closing::{self, Holder, Shortage};
-use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::memory::BUDGET_MIN;
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use crate::state::client::closing::{self, Holder, Shortage};
+use crate::state::client::messages::BACKLOG_MIN;
+use crate::state::memory::BUDGET_MIN;
+use crate::state::{Client, ClientFlags, ClientId, ClientIndex, Server};
 use crate::storage::Shared;
 
 /// Uploads may reserve `1 / ROOM_DIVISOR` of the process's free memory. The rest is for their copies in the AOF and the

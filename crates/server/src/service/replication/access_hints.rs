@@ -13,9 +13,9 @@ use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::wire::LINK_REQUEST;
 use crate::resp::{Proto, Reply};
-use crate::server::access_feed::AccessFeed;
-use crate::server::client::messages::note_output;
-use crate::server::{Action, ClientId, Server};
+use crate::state::access_feed::AccessFeed;
+use crate::state::client::messages::note_output;
+use crate::state::{Action, ClientId, Server};
 
 /// A replica that is further behind the stream than this gets no hints.
 const LAG_BYTES_MAX: u64 = 1 << 20;

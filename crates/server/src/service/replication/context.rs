@@ -8,8 +8,8 @@ use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
 use crate::replication::Replication;
 use crate::replication::spool::Sharing;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propagation, Server, Stats};
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propagation, Server, Stats};
 
 /// The state for serving replicas and following a master. Functions that take it cannot execute commands or
 /// change the in-sync set.

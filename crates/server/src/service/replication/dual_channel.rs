@@ -18,8 +18,8 @@ use crate::replication::Replication;
 use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};
-use crate::server::ClientId;
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
+use crate::state::ClientId;
 
 use super::master;
 

@@ -17,7 +17,7 @@ use crate::replication::Replication;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Phase;
 use crate::replication::replicas::Replica;
-use crate::server::{ClientId, Pause, PauseCause, Server};
+use crate::state::{ClientId, Pause, PauseCause, Server};
 
 use super::{master, replica};
 
@@ -127,7 +127,7 @@ fn warn_of_silent_target(failover: &Failover) {
 fn start_promotion(server: &mut Server, target: Target, timeout_us: u64) {
     replica::follow(server, &target.host, target.port);
     server.config.replicaof = ReplicaOf { host: target.host.as_str().into(), port: target.port };
-    crate::server::config_rewrite::note_assigned(server, "replicaof");
+    crate::state::config_rewrite::note_assigned(server, "replicaof");
     // Allow at least `ANSWER_US_MIN`, because a busy target may still reply. Redis waits for it indefinitely.
     let answer_timeout_us = if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 };
     let until = deadline_after(server, answer_timeout_us);

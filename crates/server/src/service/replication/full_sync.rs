@@ -35,10 +35,10 @@ use crate::replication::feed::{Completeness, Feed};
 use crate::replication::incoming::{Destination, Incoming};
 use crate::replication::incoming_file::IncomingFile;
 use crate::replication::log::Log;
-use crate::server::Server;
-use crate::server::scripting::Freeing;
 use crate::service::replication::ReplicationContext;
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
+use crate::state::scripting::Freeing;
 
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};

@@ -9,8 +9,8 @@
 
 use crate::cluster::node::NodeId;
 use crate::resp::CommandError;
-use crate::server::{ClientId, Server};
 use crate::service::replication::ReplicationContext;
+use crate::state::{ClientId, Server};
 
 /// A link that is behind for this many microseconds is reported on the bus.
 const BEHIND_US: u64 = 100_000;

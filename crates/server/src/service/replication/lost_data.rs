@@ -28,9 +28,9 @@ use crate::persistence::rdb::load::LoadError;
 use crate::replication::Replication;
 use crate::replication::master_link::{Offers, Refusal, SafetyCopy};
 use crate::resp::CommandError;
-use crate::server::ClientId;
-use crate::server::sync_replication::SyncReplication;
 use crate::service::replication::ReplicationContext;
+use crate::state::ClientId;
+use crate::state::sync_replication::SyncReplication;
 
 use super::full_sync::{BEGAN_EMPTY, has_keys};
 use super::master;

@@ -32,10 +32,10 @@ use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::temp_file::DiskQueue;
-use crate::server::client::wake::unblock_client;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
+use crate::state::client::wake::unblock_client;
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
 
 use super::{dual_channel, older_replicas, retention, spill};
 use crate::service::epoch::{ASK_BYTES, GETACK};
@@ -469,7 +469,7 @@ pub fn wake_waiting(server: &mut Server) {
     waiting.retain(|&id, wait| {
         // The kind of reply identifies the command in which a client is blocked. A client that has left it is dropped
         // from the list.
-        let is_waiting = |client: &crate::server::Client| {
+        let is_waiting = |client: &crate::state::Client| {
             client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == wait.reply())
         };
         if !server.clients.get(id).is_some_and(is_waiting) {

@@ -25,9 +25,9 @@ use crate::replication::features::{Feature, FeatureSet};
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::search::catalog::Catalog;
-use crate::server::older_replicas::{Lockout, OlderReplica};
-use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::replication::DISCARD_OUTPUT;
+use crate::state::older_replicas::{Lockout, OlderReplica};
+use crate::state::{ClientFlags, ClientId, Server};
 
 /// Refuses to synchronize a replica that would reject the snapshot, or lose a part of its data.
 ///

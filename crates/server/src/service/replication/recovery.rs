@@ -5,8 +5,8 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::master_link::Phase;
-use crate::server::Server;
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
 
 use super::replica;
 use crate::service::slot_migration::{MigrationContext, import};

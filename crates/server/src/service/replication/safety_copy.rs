@@ -18,10 +18,10 @@ use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Purpose;
 use crate::replication::Replication;
 use crate::replication::master_link::SafetyCopy;
-use crate::server::Server;
 use crate::service::PersistenceContext;
 use crate::service::replication::ReplicationContext;
 use crate::service::snapshot::{self, Waiting};
+use crate::state::Server;
 
 use super::master;
 

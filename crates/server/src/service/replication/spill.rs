@@ -12,9 +12,9 @@ use crate::base::log;
 use crate::replication::Replication;
 use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;
-use crate::server::{ClientId, Server};
 use crate::service::replication::DISCARD_OUTPUT;
 use crate::service::replication::ReplicationContext;
+use crate::state::{ClientId, Server};
 
 use super::master;
 

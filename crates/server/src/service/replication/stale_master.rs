@@ -22,8 +22,8 @@ use crate::persistence::last_run::{LastRun, SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::rdb::load::LoadReport;
 use crate::replication::StartPosition;
 use crate::resp::CommandError;
-use crate::server::sentinel_group::{Comparison, Stage};
-use crate::server::{ClientId, PauseCause, Server};
+use crate::state::sentinel_group::{Comparison, Stage};
+use crate::state::{ClientId, PauseCause, Server};
 
 use super::{lost_data, master, replica};
 

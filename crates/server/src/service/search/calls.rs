@@ -2,11 +2,11 @@
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::server::Server;
-use crate::server::search::Step;
 use crate::service::task::SearchContext;
 use crate::service::task::call::{CHECK_US, RemoteCall, check_wait};
 use crate::service::task::refusal::Protocol;
+use crate::state::Server;
+use crate::state::search::Step;
 
 use super::protocol::{self, Failure, Request, Response};
 use super::shard::Execution;

@@ -14,11 +14,11 @@ use crate::config::Config;
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Change, Stamp};
-use crate::server::Server;
-use crate::server::search::{Step, Task};
 use crate::service::task::SearchContext;
 use crate::service::task::attempts::Attempts;
 use crate::service::task::shards::{self, cluster_of};
+use crate::state::Server;
+use crate::state::search::{Step, Task};
 
 use super::calls::{Calls, Results};
 use super::definitions::{Edit, Listing};

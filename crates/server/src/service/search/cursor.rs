@@ -9,9 +9,9 @@ use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
-use crate::server::Server;
-use crate::server::search::{Cursor, Search, Step, Task};
 use crate::service::task::SearchContext;
+use crate::state::Server;
+use crate::state::search::{Cursor, Search, Step, Task};
 
 use super::access::{self, Caller};
 use super::scheduler;

@@ -10,8 +10,8 @@ use crate::replication::features::{Feature, FeatureSet};
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
-use crate::server::{CommandTable, Propagation, Server};
 use crate::service::task::SearchContext;
+use crate::state::{CommandTable, Propagation, Server};
 
 use super::access::{self, Caller};
 

@@ -8,9 +8,9 @@
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::search::plan::Partial;
-use crate::server::Server;
-use crate::server::search::Step;
 use crate::service::task::{SearchContext, shards};
+use crate::state::Server;
+use crate::state::search::Step;
 
 use super::calls::Calls;
 use super::protocol::{Failure, Query, Request, Response};

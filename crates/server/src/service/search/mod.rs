@@ -19,7 +19,7 @@ pub use super::task::shards::is_alone;
 pub use super::task::{SearchContext, access, links, scheduler};
 
 use super::task::{ready, writes};
-use crate::server::Server;
+use crate::state::Server;
 
 /// Periodic work.
 pub fn cron(server: &mut Server) {

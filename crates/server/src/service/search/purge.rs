@@ -9,9 +9,9 @@ use crate::resp::{CommandError, Reply};
 use crate::search::catalog::not_found;
 use crate::search::index::{DocId, Index};
 use crate::search::{Budget, Progress};
-use crate::server::Server;
-use crate::server::search::{Step, Task};
 use crate::service::task::SearchContext;
+use crate::state::Server;
+use crate::state::search::{Step, Task};
 
 use super::definitions::{self, Edit, Framing};
 use super::{is_alone, writes};

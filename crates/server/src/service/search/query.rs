@@ -12,10 +12,10 @@ use crate::search::evaluation::{Merger, Plan, ShardResult};
 use crate::search::plan::Kind;
 use crate::search::schema::Definition;
 use crate::search::{Budget, Progress, Shards, evaluation};
-use crate::server::search::{Step, Task};
-use crate::server::{CommandTable, Server};
 use crate::service::task::SearchContext;
 use crate::service::task::attempts::Attempts;
+use crate::state::search::{Step, Task};
+use crate::state::{CommandTable, Server};
 
 use super::access::{self, Caller};
 use super::catalog_sync::Repair;

@@ -13,10 +13,10 @@ use crate::search::catalog::{Catalog, Encoded};
 use crate::search::evaluation::Plan;
 use crate::search::plan::Kind;
 use crate::search::{Progress, Shards};
-use crate::server::Server;
-use crate::server::search::{MigrationHold, Step, Task};
 use crate::service::task::SearchContext;
 use crate::service::task::shards::cluster_of;
+use crate::state::Server;
+use crate::state::search::{MigrationHold, Step, Task};
 
 use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};

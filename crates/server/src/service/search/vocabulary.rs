@@ -9,8 +9,8 @@ use crate::search::catalog::{Catalog, Words};
 use crate::search::schema::Schema;
 use crate::search::vocabulary::{Dump, WordChange};
 use crate::search::{Budget, Progress, evaluation};
-use crate::server::search::{Step, Task};
-use crate::server::{CommandResult, Outcome, Server, ServerContext};
+use crate::state::search::{Step, Task};
+use crate::state::{CommandResult, Outcome, Server, ServerContext};
 
 use super::access::{self, Caller};
 use super::catalog_sync::CatalogTask;

@@ -8,10 +8,10 @@ use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::replication::Replication;
 use crate::scripting::Libraries;
-use crate::server::client::output::{self, OutputContext};
-use crate::server::memory::Memory;
-use crate::server::slot_migration::SlotMigrations;
-use crate::server::{Action, ClientId, ClientIndex, Clients, Propagation, Server, Stats};
+use crate::state::client::output::{self, OutputContext};
+use crate::state::memory::Memory;
+use crate::state::slot_migration::SlotMigrations;
+use crate::state::{Action, ClientId, ClientIndex, Clients, Propagation, Server, Stats};
 
 /// The state for imports and exports of slots. Functions that take it cannot execute commands or change
 /// the in-sync set.

@@ -45,18 +45,18 @@ use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
 use crate::persistence::slot_stream::{Encoded, SlotStream};
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
-use crate::server::client::wake;
-use crate::server::slot_migration::{Export, MoveState, Puller, SlotMigration, SlotMigrations};
-use crate::server::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
+use crate::state::client::wake;
+use crate::state::slot_migration::{Export, MoveState, Puller, SlotMigration, SlotMigrations};
+use crate::state::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
 use crate::time_share;
 
 use super::reclaim::reclaim_if_unclaimed;
 use super::{export_redis, has_keys, import, import_redis, leftovers, tasks};
 use crate::dispatch::lookup_command;
-use crate::server::apply::follow_consumers;
-use crate::server::{peer, slot_transfer};
+use crate::state::apply::follow_consumers;
+use crate::state::{peer, slot_transfer};
 
 pub use super::leftovers::end_leftovers;
 

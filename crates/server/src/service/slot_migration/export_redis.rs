@@ -18,11 +18,11 @@ use crate::cluster::slots::SlotSet;
 use crate::persistence::rdb::functions;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
-use crate::server::scripting::Scripting;
-use crate::server::slot_migration::{MoveState, Puller, SlotMigrations};
-use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::slot_migration::DISCARD_OUTPUT;
 use crate::service::slot_migration::MigrationContext;
+use crate::state::scripting::Scripting;
+use crate::state::slot_migration::{MoveState, Puller, SlotMigrations};
+use crate::state::{ClientFlags, ClientId, Server};
 
 use super::export;
 

@@ -34,11 +34,11 @@ use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::server::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
-use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::service::slot_migration::DISCARD_OUTPUT;
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
+use crate::state::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
+use crate::state::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::time_share;
 
 use super::{export, export_redis, import_redis, leftovers, pause_probe};

@@ -17,10 +17,10 @@ use crate::cluster::Cluster;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
-use crate::server::peer;
-use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
-use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::service::slot_migration::MigrationContext;
+use crate::state::peer;
+use crate::state::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
+use crate::state::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::time_share;
 
 use super::export::{close, connect, link};

@@ -9,8 +9,8 @@ use crate::cluster::node::MYSELF;
 use crate::cluster::slots::SlotSet;
 use crate::dispatch::deliver;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::server::slot_migration::SlotMigrations;
-use crate::server::{Server, slot_transfer};
+use crate::state::slot_migration::SlotMigrations;
+use crate::state::{Server, slot_transfer};
 
 use super::has_keys;
 

@@ -9,8 +9,8 @@
 //! leaves the bound unchanged.
 
 use crate::resp::client::{BrokenReply, Reply, write_request};
-use crate::server::Action;
-use crate::server::slot_migration::{PauseProbe, SlotMigrations};
+use crate::state::Action;
+use crate::state::slot_migration::{PauseProbe, SlotMigrations};
 
 use super::{MigrationContext, export, import_redis};
 

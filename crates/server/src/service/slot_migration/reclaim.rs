@@ -3,8 +3,8 @@
 
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
-use crate::server::Server;
-use crate::server::slot_migration::Export;
+use crate::state::Server;
+use crate::state::slot_migration::Export;
 
 use super::export::{UNPAUSED_EARLY, abort, pause_timeout_us};
 

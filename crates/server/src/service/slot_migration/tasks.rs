@@ -13,10 +13,10 @@ use crate::cluster::node::{Node, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
-use crate::server::peer;
-use crate::server::slot_migration::{MoveState, Pull, SlotMigration};
-use crate::server::{Action, Server};
 use crate::service::slot_migration::MigrationContext;
+use crate::state::peer;
+use crate::state::slot_migration::{MoveState, Pull, SlotMigration};
+use crate::state::{Action, Server};
 
 use super::{export, import, import_redis, leftovers};
 

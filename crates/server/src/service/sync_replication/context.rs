@@ -9,8 +9,8 @@ use crate::persistence::Persistence;
 use crate::persistence::reserve::Reserves;
 use crate::replication::Replication;
 use crate::sentinel::Sentinel;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{Clients, DebugSwitches, Identity, Propagation, Server, ShutdownWait};
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{Clients, DebugSwitches, Identity, Propagation, Server, ShutdownWait};
 
 /// The state for voting and for maintaining the in-sync set. Functions that take it cannot change keys, clients or the AOF.
 pub struct SyncContext<'a> {

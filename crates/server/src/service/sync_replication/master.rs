@@ -28,12 +28,12 @@ use crate::replication::sync_replication::record::{Member, Record, Register, Tra
 use crate::replication::sync_replication::wire::{self, Ack, Heartbeat, Introduction};
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
-use crate::server::client::messages::note_output;
-use crate::server::client::wake;
-use crate::server::slot_transfer;
-use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientId, Clients, Propagation, Server};
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::messages::note_output;
+use crate::state::client::wake;
+use crate::state::slot_transfer;
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{ClientId, Clients, Propagation, Server};
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
 use crate::dispatch::unsynced;

@@ -27,8 +27,8 @@ use crate::cluster::Cluster;
 use crate::keyspace::Keyspace;
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
-use crate::server::sync_replication::{State, SyncReplication};
-use crate::server::{DebugSwitches, Propagation, Server};
+use crate::state::sync_replication::{State, SyncReplication};
+use crate::state::{DebugSwitches, Propagation, Server};
 
 use crate::dispatch::unsynced;
 

@@ -16,9 +16,9 @@ use crate::persistence::aof::manifest::Manifest;
 use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::last_run::fingerprint;
 use crate::replication::sync_replication::stored::{AofMark, Proof};
-use crate::server::Server;
-use crate::server::sync_replication::{DataClaim, PendingMark, SyncReplication};
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
+use crate::state::sync_replication::{DataClaim, PendingMark, SyncReplication};
 
 use crate::service::decoder;
 

@@ -14,9 +14,9 @@ use crate::cluster::node::NodeId;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::proposer::Sponsor;
-use crate::server::sync_replication::{SponsorContact, SyncReplication};
-use crate::server::{ClientId, DebugSwitches};
 use crate::service::sync_replication::SyncContext;
+use crate::state::sync_replication::{SponsorContact, SyncReplication};
+use crate::state::{ClientId, DebugSwitches};
 
 use super::voting;
 use crate::service::event::Event;

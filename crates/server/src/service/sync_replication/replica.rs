@@ -11,9 +11,9 @@ use crate::config::Config;
 use crate::replication::sync_replication::HEARTBEAT_US;
 use crate::replication::sync_replication::record::CopyId;
 use crate::replication::sync_replication::wire::{Ack, Heartbeat, Introduction};
-use crate::server::DebugSwitches;
-use crate::server::sync_replication::SyncReplication;
 use crate::service::sync_replication::SyncContext;
+use crate::state::DebugSwitches;
+use crate::state::sync_replication::SyncReplication;
 
 use super::{proof, recovery, state_file, status, voting};
 

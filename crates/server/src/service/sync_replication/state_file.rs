@@ -14,9 +14,9 @@ use crate::replication::sync_replication::Rule;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::record::{CopyId, StoreId};
 use crate::replication::sync_replication::stored::{Proof, Stored};
-use crate::server::Server;
-use crate::server::sync_replication::{DataClaim, Saving, SyncReplication, VersionClaim};
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
+use crate::state::sync_replication::{DataClaim, Saving, SyncReplication, VersionClaim};
 
 use super::proof;
 

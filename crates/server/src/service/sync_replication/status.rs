@@ -4,10 +4,10 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::sync_replication::proposer::Elector;
 use crate::replication::sync_replication::record::Record;
-use crate::server::Server;
-use crate::server::slot_transfer;
-use crate::server::sync_replication::{State, Status, SyncReplication};
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
+use crate::state::slot_transfer;
+use crate::state::sync_replication::{State, Status, SyncReplication};
 
 use super::{master, proof, replica, voting};
 use crate::dispatch::unsynced;

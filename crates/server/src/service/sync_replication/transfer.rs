@@ -14,11 +14,11 @@ use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep, Version};
-use crate::server::Server;
-use crate::server::slot_migration::{MoveState, SlotMigration, SlotMigrations};
-use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
-use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::service::sync_replication::SyncContext;
+use crate::state::Server;
+use crate::state::slot_migration::{MoveState, SlotMigration, SlotMigrations};
+use crate::state::slot_transfer::{is_pending, shard_of, slots_of, union};
+use crate::state::sync_replication::{Recipient, SyncReplication};
 
 use super::{open_slots, voting};
 use crate::service::slot_migration::{MigrationContext, export, import};

@@ -23,11 +23,11 @@ use crate::replication::sync_replication::proposer::{Answer, Elector};
 use crate::replication::sync_replication::record::{Register, Voter};
 use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
 use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
-use crate::server::client::messages;
-use crate::server::sync_replication::{QueuedMessage, Recipient, SyncReplication};
-use crate::server::{ClientId, Server};
-use crate::server::{DebugSwitches, slot_transfer};
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::messages;
+use crate::state::sync_replication::{QueuedMessage, Recipient, SyncReplication};
+use crate::state::{ClientId, Server};
+use crate::state::{DebugSwitches, slot_transfer};
 
 use super::{master, open_slots, replica, state_file, transfer};
 

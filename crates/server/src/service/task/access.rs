@@ -10,7 +10,7 @@ use crate::acl::selector::{KeyAccess, Selector};
 use crate::keyspace::DbIndex;
 use crate::resp::CommandError;
 use crate::search::schema::Schema;
-use crate::server::{CommandTable, ServerContext};
+use crate::state::{CommandTable, ServerContext};
 
 pub(crate) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
 pub(crate) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };

@@ -3,7 +3,7 @@
 use crate::base::time::MonoTime;
 use crate::config::Config;
 use crate::resp::CommandError;
-use crate::server::Server;
+use crate::state::Server;
 
 use super::message::Failure;
 

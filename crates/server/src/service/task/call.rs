@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::server::Server;
-use crate::server::search::Inbox;
+use crate::state::Server;
+use crate::state::search::Inbox;
 
 use super::message::{self, Failure};
 use super::refusal::{self, Protocol};

@@ -7,10 +7,10 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
-use crate::server::migrate::Migrations;
-use crate::server::older_replicas::OlderReplicas;
-use crate::server::search::Search;
-use crate::server::{Action, CommandTable, Propagation, Server};
+use crate::state::migrate::Migrations;
+use crate::state::older_replicas::OlderReplicas;
+use crate::state::search::Search;
+use crate::state::{Action, CommandTable, Propagation, Server};
 
 /// The state for index definitions, cursors and calls to other shards. Functions that take it cannot access `Clients`.
 pub struct SearchContext<'a> {

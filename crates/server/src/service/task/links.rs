@@ -7,9 +7,9 @@ use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
 use crate::resp::reply::write_command;
-use crate::server::Action;
-use crate::server::peer::{self, frame};
-use crate::server::search::{Inbox, Link, Search};
+use crate::state::Action;
+use crate::state::peer::{self, frame};
+use crate::state::search::{Inbox, Link, Search};
 
 use super::SearchContext;
 

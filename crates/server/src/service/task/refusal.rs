@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::resp::CommandError;
 use crate::search::error::is_unsupported_feature;
-use crate::server::peer;
+use crate::state::peer;
 
 use super::message::Failure;
 use super::shards::{name_of, unavailable};

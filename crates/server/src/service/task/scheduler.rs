@@ -7,10 +7,10 @@ use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::Budget;
-use crate::server::client::messages::write_error;
-use crate::server::client::wake;
-use crate::server::search::{Running, Search, Step, Task};
-use crate::server::{
+use crate::state::client::messages::write_error;
+use crate::state::client::wake;
+use crate::state::search::{Running, Search, Step, Task};
+use crate::state::{
     ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason,
 };
 use crate::storage::alloc;
@@ -222,7 +222,7 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     match result {
         Ok(mut out) => client.out.append(&mut out),
         Err(error) => {
-            crate::server::audit::note_error(server, index, &error, crate::acl::Context::Toplevel);
+            crate::state::audit::note_error(server, index, &error, crate::acl::Context::Toplevel);
             write_error(server, index, &error.to_string());
         }
     }

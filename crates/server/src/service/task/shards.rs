@@ -6,7 +6,7 @@ use crate::base::slot::SLOTS;
 use crate::cluster::Cluster;
 use crate::cluster::node::{Node, NodeId};
 use crate::resp::CommandError;
-use crate::server::Server;
+use crate::state::Server;
 
 use super::message::Failure;
 

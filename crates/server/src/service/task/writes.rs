@@ -5,8 +5,8 @@ use crate::dispatch::{deliver, gates};
 use crate::keyspace::OnDue;
 use crate::keyspace::indexes::INDEXED_DB;
 use crate::resp::CommandError;
-use crate::server::Server;
-use crate::server::search::Step;
+use crate::state::Server;
+use crate::state::search::Step;
 
 /// Microseconds after which a postponed write is tried again.
 pub(crate) const RETRY_US: u64 = 10_000;

@@ -14,8 +14,6 @@ use super::report::Report;
 use super::scan::{Found, Partial, Scan, command_error};
 use crate::cluster::node::NodeId;
 use crate::resp::{CommandError, Reply};
-use crate::server::search::{Step, Task};
-use crate::server::{Server, ServerContext};
 use crate::service::task::SearchContext;
 use crate::service::task::access::Caller;
 use crate::service::task::attempts::Attempts;
@@ -23,6 +21,8 @@ use crate::service::task::call::{CHECK_US, RemoteCall};
 use crate::service::task::message::{self, Failure};
 use crate::service::task::refusal::Protocol;
 use crate::service::task::shards::{self, is_alone};
+use crate::state::search::{Step, Task};
+use crate::state::{Server, ServerContext};
 
 /// The version of `Request` and `Partial`, which are in the postcard format.
 const VERSION: &[u8] = b"1";

@@ -11,10 +11,10 @@ use crate::cluster::Cluster;
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{Db, DbIndex};
 use crate::resp::CommandError;
-use crate::server::Server;
-use crate::server::search::MigrationHold;
 use crate::service::task::access::Caller;
 use crate::service::task::message::Failure;
+use crate::state::Server;
+use crate::state::search::MigrationHold;
 use crate::types::timeseries::read_series;
 
 /// The work of one step, in the units of `Range::run`.

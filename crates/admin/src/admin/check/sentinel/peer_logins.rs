@@ -14,7 +14,7 @@ use crate::admin::connection::FrameExt;
 use crate::admin::group::Sentinel;
 use crate::admin::users::{find_user, missing_rules_in, parse_users};
 use crate::commands::of_sentinel;
-use crate::server::{CommandTable, permission};
+use crate::state::{CommandTable, permission};
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| permission::catalog(&CommandTable::of(of_sentinel())));
 

@@ -14,8 +14,8 @@ use crate::replication::log::Log;
 use crate::replication::replicas::{Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::Sharing;
 use crate::resp::Output;
-use crate::server::{Client, ClientFlags, ClientIndex, Clients};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
+use crate::state::{Client, ClientFlags, ClientIndex, Clients};
 
 use super::shared_snapshot::abort_unused_snapshot;
 

@@ -21,11 +21,11 @@ use crate::replication::Replication;
 use crate::replication::compression::snapshot::SnapshotCompressor;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
-use crate::server::{ClientId, Server};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext, dual_channel, full_sync, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
 use crate::service::{PersistenceContext, aof, snapshot, workers};
+use crate::state::{ClientId, Server};
 use crate::storage::module::Fidelity;
 
 use super::{SECOND_US, disk_queue, wake, wake_replicas};

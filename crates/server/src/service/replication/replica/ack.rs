@@ -7,8 +7,8 @@ use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
 use crate::replication::master_link::write_request;
 use crate::replication::sync_replication::wire::Ack;
-use crate::server::{Action, ClientId};
 use crate::service::replication::ReplicationContext;
+use crate::state::{Action, ClientId};
 
 /// Opens the acknowledgement link if it is wanted and an attempt is due. This second connection to the master also
 /// carries the master's heartbeats and access hints.

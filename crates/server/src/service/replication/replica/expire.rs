@@ -9,7 +9,7 @@ use crate::base::time::UnixMillis;
 use crate::dispatch::deliver;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;
-use crate::server::Server;
+use crate::state::Server;
 use crate::time_share;
 
 /// The number of locally written keys that one batch checks for expiry.

@@ -3,10 +3,10 @@
 use crate::replication::Replication;
 use crate::replication::failover::Failover;
 use crate::replication::master_link::{ClusterGreeting, Greeting};
-use crate::server::VALKEY_VERSION;
-use crate::server::sync_replication::SyncReplication;
 use crate::service::replication::{ReplicationContext, lost_data};
 use crate::service::sync_replication;
+use crate::state::VALKEY_VERSION;
+use crate::state::sync_replication::SyncReplication;
 
 /// Collects everything that this replica sends in its handshake: credentials, address, capabilities, and the arguments
 /// of PSYNC.

@@ -2,8 +2,8 @@
 //! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
 use crate::base::account::Account;
-use crate::server::replication_state::StreamHold;
-use crate::server::{ClientIndex, Server};
+use crate::state::replication_state::StreamHold;
+use crate::state::{ClientIndex, Server};
 
 /// The longest time for which received commands are held back, in microseconds.
 const HOLD_US_MAX: u64 = 100_000;

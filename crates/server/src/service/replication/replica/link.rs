@@ -12,12 +12,12 @@ use crate::persistence::rdb::load::LoadReport;
 use crate::replication::Replication;
 use crate::replication::incoming::Incoming;
 use crate::replication::master_link::{self, Greeting, Master, Phase, Step};
-use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::service::replication::{
     ReplicationContext, access_hints, failover, full_sync, lost_data, master, safety_copy,
 };
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
+use crate::state::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::time_share;
 
 use super::ack::{ack_link_of, acknowledge, connect_ack_link_if_due};

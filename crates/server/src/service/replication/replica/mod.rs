@@ -11,9 +11,9 @@ mod stream;
 
 use crate::base::log;
 use crate::replication::master_link::Phase;
-use crate::server::{Action, Server};
 use crate::service::replication::{ReplicationContext, lost_data};
 use crate::service::{disk_stall, snapshot};
+use crate::state::{Action, Server};
 
 use self::ack::{acknowledge, connect_ack_link_if_due};
 use self::expire::expire_own_keys;

@@ -6,12 +6,12 @@ use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::rdb::load::LoadReport;
 use crate::replication::log::Log;
 use crate::replication::master_link::{Master, parse_offset};
-use crate::server::Server;
-use crate::server::client::wake::unblock_client;
 use crate::service::replication::{ReplicationContext, full_sync, master, stale_master};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::sync_replication::SyncContext;
 use crate::service::{aof, disk_stall, history, sync_replication};
+use crate::state::Server;
+use crate::state::client::wake::unblock_client;
 
 use super::handshake::needs_repair;
 use super::link::{close_links, disconnect, forget_client};

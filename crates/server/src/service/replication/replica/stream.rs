@@ -16,12 +16,12 @@ use crate::replication::master_link::Master;
 use crate::replication::stream::Stream;
 use crate::replication::sync_replication::wire::LINK_REQUEST;
 use crate::resp::CommandError;
-use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::propagation::drain_in_chunks;
-use crate::server::{ClientId, ClientIndex, Server};
 use crate::service::propagation_error::{self, Origin};
 use crate::service::replay::replay;
 use crate::service::replication::{ReplicationContext, full_sync, master};
+use crate::state::metrics::slot_stats::{self, Usage};
+use crate::state::propagation::drain_in_chunks;
+use crate::state::{ClientId, ClientIndex, Server};
 use crate::time_share;
 
 use super::ack::{acknowledge, acknowledge_at, connect_ack_link_if_due};
