@@ -12,7 +12,7 @@
 //! ```
 //!
 //! [`cli::main`] runs the whole command line instead. The manual's page `docs/applications/testing.md` shows how a
-//! test starts its own server.
+//! test starts its own server. The items that it shows keep working in later releases.
 #![forbid(unsafe_code)]
 
 pub mod cli;

@@ -200,7 +200,9 @@ fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
     for directory in crates() {
         let root = fs::read_to_string(directory.join("src/lib.rs")).expect("a crate root");
         assert!(root.starts_with("//! "), "{} has no crate documentation", directory.display());
-        assert!(root.contains("the manual shows") || root.contains("Programs use the crate `russet`"), "{} does not delimit the library", directory.display());
+        let is_library = directory == Path::new(env!("CARGO_MANIFEST_DIR"));
+        let promise = if is_library { "keep working in later releases" } else { "This crate is internal to Russet" };
+        assert!(root.contains(promise), "{} does not delimit the library", directory.display());
         let has_unsafe = sources_of(&directory).iter().any(|(_, text)| text.contains("allow(unsafe_code)"));
         let attribute = if has_unsafe {
             "#![deny(unsafe_code)]\n#![warn(clippy::undocumented_unsafe_blocks)]"

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod check;
 mod check_aof;

@@ -10,11 +10,11 @@ use super::shebang::ScriptFlags;
 use super::words::Words;
 
 /// The error message for an invalid name.
-pub const BAD_NAME: &str =
+pub(crate) const BAD_NAME: &str =
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
 /// May a library or a function have this name?
-pub fn is_valid_name(name: &[u8]) -> bool {
+pub(crate) fn is_valid_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|&byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 

@@ -5,6 +5,7 @@
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![deny(unsafe_code)]
 #![warn(clippy::undocumented_unsafe_blocks)]
+#![warn(unreachable_pub)]
 
 mod api;
 pub mod bit;

@@ -23,19 +23,19 @@ mod linux {
     use crate::sys;
 
     /// Multipath TCP.
-    pub const MPTCP: Protocol = Protocol::MPTCP;
+    pub(crate) const MPTCP: Protocol = Protocol::MPTCP;
     /// Can pages be passed to a socket by reference?
-    pub const CAN_SPLICE: bool = true;
+    pub(crate) const CAN_SPLICE: bool = true;
     /// Does an accepted TCP socket inherit `TCP_NODELAY` and all keepalive options from its listener?
-    pub const INHERITS_TCP_OPTIONS: bool = true;
+    pub(crate) const INHERITS_TCP_OPTIONS: bool = true;
     /// The send flag that announces that more data follows immediately.
-    pub const SEND_MORE: i32 = libc::MSG_MORE;
+    pub(crate) const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
 
     /// Can `lower_priority` and `shorten_slice` be called? A seccomp filter, such as systemd's
     /// `SystemCallFilter=~@resources`, may kill the process for their system calls. A filter cannot be inspected, so if
     /// one is installed, a child process tries the calls. Call this at start-up, while a fork is cheap.
-    pub fn allows_scheduling_hints() -> bool {
+    pub(crate) fn allows_scheduling_hints() -> bool {
         // SAFETY: prctl with this constant takes plain integers.
         if unsafe { libc::prctl(libc::PR_GET_SECCOMP, 0, 0, 0, 0) } <= 0 {
             return true;
@@ -57,7 +57,7 @@ mod linux {
 
     /// Limits the unsent bytes that a TCP socket queues beyond its peer's receive window (`TCP_NOTSENT_LOWAT`). Has no
     /// effect on other descriptors.
-    pub fn limit_unsent(fd: i32, bytes: i32) {
+    pub(crate) fn limit_unsent(fd: i32, bytes: i32) {
         let value = (&raw const bytes).cast();
         let length = size_of_val(&bytes) as libc::socklen_t;
         // SAFETY: the pointer is to a live integer of that length.
@@ -66,7 +66,7 @@ mod linux {
 
     /// Ends the automatic growth of a socket's receive buffer, unless it exceeds `bytes_max` already. Shrinking a buffer
     /// would drop the bytes that the peer was allowed to send, and stall it for seconds.
-    pub fn freeze_receive_buffer(fd: i32, bytes_max: i32) {
+    pub(crate) fn freeze_receive_buffer(fd: i32, bytes_max: i32) {
         let mut bytes: i32 = 0;
         let mut length = size_of_val(&bytes) as libc::socklen_t;
         // SAFETY: the pointers are to a live integer and its length.
@@ -83,7 +83,7 @@ mod linux {
 
     /// Lowers this thread's share of a contended CPU. When the thread becomes runnable, it does not preempt the running
     /// thread.
-    pub fn lower_priority(niceness: i32) {
+    pub(crate) fn lower_priority(niceness: i32) {
         // SAFETY: the arguments are plain integers; zero names the calling thread. Lowering the priority is always
         // allowed, and a failure is harmless.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
@@ -97,7 +97,7 @@ mod linux {
     /// Asks for short time slices of `us` microseconds. In return the thread gets a CPU sooner when threads with longer
     /// slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
     /// <https://docs.kernel.org/scheduler/sched-eevdf.html>
-    pub fn shorten_slice(us: u64) {
+    pub(crate) fn shorten_slice(us: u64) {
         // SAFETY: the attributes are plain data for which zeros are valid.
         let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
         let size = size_of::<libc::sched_attr>() as u32;
@@ -114,7 +114,7 @@ mod linux {
     }
 
     /// The CPU on which this thread is running; None if the system does not report it.
-    pub fn current_cpu() -> Option<usize> {
+    pub(crate) fn current_cpu() -> Option<usize> {
         // SAFETY: the call takes no arguments and has no side effects.
         usize::try_from(unsafe { libc::sched_getcpu() }).ok()
     }
@@ -123,7 +123,7 @@ mod linux {
     ///
     /// # Errors
     /// The error of `sched_setaffinity`, or `Unsupported` on systems without it.
-    pub fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
+    pub(crate) fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
         // SAFETY: the set is plain data for which zeros are valid.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
         for &processor in processors.iter().filter(|&&processor| processor < libc::CPU_SETSIZE as usize) {
@@ -138,19 +138,19 @@ mod linux {
     }
 
     /// The CPUs on which the main thread may run, in the form of `server-cpulist`.
-    pub fn allowed_cpus() -> Option<String> {
+    pub(crate) fn allowed_cpus() -> Option<String> {
         let status = fs::read_to_string("/proc/self/status").ok()?;
         status.lines().find_map(|line| Some(line.strip_prefix("Cpus_allowed_list:")?.trim().to_owned()))
     }
 
     /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
-    pub fn start_sync(file: &fs::File) {
+    pub(crate) fn start_sync(file: &fs::File) {
         // SAFETY: the descriptor is open for as long as `file` is borrowed. A failure only makes a later fsync slower.
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
     /// Allocates disk space for the first `bytes` of a file, without changing its length.
-    pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    pub(crate) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
         let bytes = libc::off_t::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
         // SAFETY: the descriptor is open for as long as `file` is borrowed, and the other arguments are plain integers.
         let status = unsafe { libc::fallocate(file.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, 0, bytes) };
@@ -158,7 +158,7 @@ mod linux {
     }
 
     /// Atomically exchanges the names of two files.
-    pub fn exchange(first: &std::path::Path, second: &std::path::Path) -> io::Result<()> {
+    pub(crate) fn exchange(first: &std::path::Path, second: &std::path::Path) -> io::Result<()> {
         let first = std::ffi::CString::new(first.as_os_str().as_encoded_bytes())?;
         let second = std::ffi::CString::new(second.as_os_str().as_encoded_bytes())?;
         let dir = libc::AT_FDCWD;
@@ -171,7 +171,7 @@ mod linux {
     }
 
     /// Is this directory on tmpfs or ramfs? True if that cannot be determined.
-    pub fn is_in_memory(dir: &std::path::Path) -> bool {
+    pub(crate) fn is_in_memory(dir: &std::path::Path) -> bool {
         const MAGIC_NUMBERS: [u32; 2] = [0x0102_1994, 0x8584_58f6];
         let Ok(path) = std::ffi::CString::new(dir.as_os_str().as_encoded_bytes()) else { return true };
         // SAFETY: statfs is plain data for which zeros are valid.
@@ -182,7 +182,7 @@ mod linux {
     }
 
     /// Sets the capacity of a pipe.
-    pub fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    pub(crate) fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
         // SAFETY: the descriptor is open, and this command takes an integer.
         let result = unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes as libc::c_int) };
         byte_count(result as isize).map(drop)
@@ -190,14 +190,19 @@ mod linux {
 
     /// Puts references to `bytes` into a pipe, and returns the number of bytes that fitted. The bytes are not copied,
     /// so the pipe's reader sees any later change to them.
-    pub fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
         let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the iovec describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
         byte_count(unsafe { libc::vmsplice(pipe.as_raw_fd(), &part, 1, libc::SPLICE_F_NONBLOCK) })
     }
 
     /// Moves up to `count` bytes from a pipe to a socket, without copying them.
-    pub fn splice(pipe: BorrowedFd<'_>, socket: BorrowedFd<'_>, count: usize, has_more: bool) -> io::Result<usize> {
+    pub(crate) fn splice(
+        pipe: BorrowedFd<'_>,
+        socket: BorrowedFd<'_>,
+        count: usize,
+        has_more: bool,
+    ) -> io::Result<usize> {
         let flags = libc::SPLICE_F_NONBLOCK | if has_more { libc::SPLICE_F_MORE } else { 0 };
         let no_offset = std::ptr::null_mut();
         // SAFETY: both descriptors are open, and null offsets are required for pipes and sockets.
@@ -205,7 +210,7 @@ mod linux {
     }
 
     /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. Returns false on failure.
-    pub fn replace_pages(pages: &mut [u8]) -> bool {
+    pub(crate) fn replace_pages(pages: &mut [u8]) -> bool {
         let is_whole = (pages.as_ptr().addr() | pages.len()).is_multiple_of(sys::page_bytes());
         // SAFETY: the slice consists of whole pages and is borrowed exclusively, and zeros are valid bytes.
         is_whole
@@ -220,7 +225,7 @@ mod linux {
     }
 
     /// Allows or forbids new transparent huge pages in this process. Returns whether they were allowed before.
-    pub fn allow_huge_pages(is_allowed: bool) -> bool {
+    pub(crate) fn allow_huge_pages(is_allowed: bool) -> bool {
         let is_disabled = libc::c_ulong::from(!is_allowed);
         let zero = libc::c_ulong::MIN;
         // SAFETY: prctl with these constants takes plain integers.
@@ -231,7 +236,7 @@ mod linux {
     }
 
     /// Requests huge pages for a mapping. The advice takes effect whenever the process is allowed to use them.
-    pub fn advise_huge_pages(address: usize, len: usize) {
+    pub(crate) fn advise_huge_pages(address: usize, len: usize) {
         // SAFETY: this advice changes no content, whatever the range.
         unsafe { libc::madvise(std::ptr::without_provenance_mut(address), len, libc::MADV_HUGEPAGE) };
     }
@@ -242,7 +247,7 @@ mod linux {
     ///
     /// # Safety
     /// The range must consist of whole pages whose content is no longer needed.
-    pub unsafe fn split_huge_pages(address: usize, len: usize) {
+    pub(crate) unsafe fn split_huge_pages(address: usize, len: usize) {
         let page_bytes = sys::page_bytes();
         // A huge page replaces one page table, whose entries have eight bytes.
         let huge_bytes = page_bytes * (page_bytes / 8);
@@ -255,26 +260,26 @@ mod linux {
     }
 
     /// How often a thread of any process has waited for the kernel to compact memory; zero if unknown.
-    pub fn compaction_stalls() -> u64 {
+    pub(crate) fn compaction_stalls() -> u64 {
         let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
         text.lines().find_map(|line| line.strip_prefix("compact_stall ")?.parse().ok()).unwrap_or(0)
     }
 
     /// Whether the CPU's cycle counter runs at a constant rate, regardless of frequency scaling and idle states.
-    pub fn has_steady_cycles() -> bool {
+    pub(crate) fn has_steady_cycles() -> bool {
         cfg!(target_arch = "x86_64")
             && fs::read_to_string("/proc/cpuinfo")
                 .is_ok_and(|text| text.contains(" constant_tsc") && text.contains(" nonstop_tsc"))
     }
 
     /// The kernel's id of this thread. The main thread's id equals the process id.
-    pub fn thread_id() -> u32 {
+    pub(crate) fn thread_id() -> u32 {
         // SAFETY: the call takes no arguments and has no side effects.
         unsafe { libc::syscall(libc::SYS_gettid) as u32 }
     }
 
     /// The address at which the executable is mapped.
-    pub fn executable_start() -> usize {
+    pub(crate) fn executable_start() -> usize {
         unsafe extern "C" {
             /// Defined by the linker.
             static __executable_start: u8;
@@ -283,28 +288,28 @@ mod linux {
     }
 
     /// Is this the thread that runs `main`?
-    pub fn is_main_thread() -> bool {
+    pub(crate) fn is_main_thread() -> bool {
         thread_id() == std::process::id()
     }
 
     /// Does a signal's `si_code` mean that a process sent it?
-    pub fn is_sent_by_process(code: i32) -> bool {
+    pub(crate) fn is_sent_by_process(code: i32) -> bool {
         code <= 0
     }
 
     /// This thread's CPU seconds in kernel and user mode.
-    pub fn thread_cpu_seconds() -> [f64; 2] {
+    pub(crate) fn thread_cpu_seconds() -> [f64; 2] {
         sys::rusage_seconds(libc::RUSAGE_THREAD)
     }
 
     /// The resident set size; zero if unknown.
-    pub fn resident_bytes() -> usize {
+    pub(crate) fn resident_bytes() -> usize {
         let [resident, _] = resident_pages().unwrap_or_default();
         resident * sys::page_bytes()
     }
 
     /// The resident set size without file-backed pages; zero if unknown.
-    pub fn anonymous_bytes() -> usize {
+    pub(crate) fn anonymous_bytes() -> usize {
         let [resident, file_backed] = resident_pages().unwrap_or_default();
         resident.saturating_sub(file_backed) * sys::page_bytes()
     }
@@ -324,13 +329,13 @@ mod linux {
     }
 
     /// The machine's memory; zero if unknown.
-    pub fn physical_bytes() -> usize {
+    pub(crate) fn physical_bytes() -> usize {
         let text = sys::read_kernel_file("/proc/meminfo".as_ref()).unwrap_or_default();
         text.split_whitespace().nth(1).and_then(|kilobytes| kilobytes.parse().ok()).unwrap_or(0) * 1024
     }
 
     /// How many more bytes the process may map below `RLIMIT_AS` and `RLIMIT_DATA`. None if it has neither limit.
-    pub fn mappable_bytes() -> Option<usize> {
+    pub(crate) fn mappable_bytes() -> Option<usize> {
         let remainder = |resource, field: &str| {
             let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
             // SAFETY: the pointer is to a live rlimit.
@@ -346,16 +351,16 @@ mod linux {
     }
 
     /// The process's adjustment for the out-of-memory killer.
-    pub fn oom_score() -> i32 {
+    pub(crate) fn oom_score() -> i32 {
         fs::read_to_string(OOM_SCORE_PATH).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
-    pub fn set_oom_score(score: i32) -> io::Result<()> {
+    pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
         fs::write(OOM_SCORE_PATH, score.to_string())
     }
 
     /// The start and end addresses of the process's arguments, then those of its environment.
-    pub fn argument_bounds() -> Option<[usize; 4]> {
+    pub(crate) fn argument_bounds() -> Option<[usize; 4]> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         // Fields 48 to 51 of proc(5) are arg_start, arg_end, env_start and env_end. `fields` starts at field 3.
@@ -365,7 +370,7 @@ mod linux {
 
     /// Makes a TCP socket report readability only once it holds `bytes` or its buffer is full. Returns false on
     /// failure.
-    pub fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
+    pub(crate) fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
         let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
         let value = (&raw const bytes).cast();
         let len = size_of_val(&bytes) as libc::socklen_t;
@@ -374,24 +379,24 @@ mod linux {
     }
 
     /// Filters a socket's incoming packets with a classic BPF program.
-    pub fn attach_filter(socket: &Socket, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+    pub(crate) fn attach_filter(socket: &Socket, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
         let instruction =
             |&(code, if_true, if_false, operand)| socket2::SockFilter::new(code, if_true, if_false, operand);
         socket.attach_filter(&program.iter().map(instruction).collect::<Vec<_>>())
     }
 
-    pub fn detach_filter(socket: &Socket) {
+    pub(crate) fn detach_filter(socket: &Socket) {
         // This fails only if there is no filter.
         let _ = socket.detach_filter();
     }
 
     /// Marks a socket for packet filters.
-    pub fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
+    pub(crate) fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
         socket.set_mark(id)
     }
 
     /// The address of a Unix socket in the abstract namespace.
-    pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
+    pub(crate) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
         SocketAddr::from_abstract_name(name)
     }
 

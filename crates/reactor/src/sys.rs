@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 pub(crate) use super::platform::*;
 
 /// A time in the local time zone: year, month (0-11), day, hour, minute, second; and the offset from UTC in seconds.
-pub fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
+pub(crate) fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
     // SAFETY: tm is plain data for which zeros are valid.
     let mut tm: libc::tm = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers are to live values of the right types.
@@ -102,7 +102,7 @@ pub fn page_bytes() -> usize {
 }
 
 /// The CPU time that this thread has used, in microseconds; None if the system does not report it.
-pub fn thread_cpu_us() -> Option<u64> {
+pub(crate) fn thread_cpu_us() -> Option<u64> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a live timespec.
     let told = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) } == 0;
@@ -110,7 +110,7 @@ pub fn thread_cpu_us() -> Option<u64> {
 }
 
 /// CPU seconds in kernel and user mode for the process, for this thread, and for terminated children.
-pub fn cpu_seconds() -> [f64; 6] {
+pub(crate) fn cpu_seconds() -> [f64; 6] {
     let process = rusage_seconds(libc::RUSAGE_SELF);
     let thread = thread_cpu_seconds();
     let children = rusage_seconds(libc::RUSAGE_CHILDREN);
@@ -183,7 +183,7 @@ pub fn daemonize() -> std::io::Result<()> {
 }
 
 /// Stops this process until another process continues it.
-pub fn stop_self() {
+pub(crate) fn stop_self() {
     // SAFETY: raise takes a number and accesses no memory of the caller.
     unsafe { libc::raise(libc::SIGSTOP) };
 }
@@ -192,7 +192,7 @@ pub fn stop_self() {
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
 /// The number of a group, if the system knows the name.
-pub fn group_id(name: &str) -> Option<u32> {
+pub(crate) fn group_id(name: &str) -> Option<u32> {
     let name = CString::new(name).ok()?;
     let mut buffer = vec![0; GROUP_BYTES_MAX];
     // SAFETY: group is plain data for which zeros are valid.
@@ -217,7 +217,7 @@ pub(super) fn syslog_c_str(priority: i32, text: &CStr) {
 }
 
 /// Opens syslog under a name that lives as long as the process.
-pub fn open_syslog(ident: &str, facility: i32) {
+pub(crate) fn open_syslog(ident: &str, facility: i32) {
     if let Ok(ident) = CString::new(ident) {
         // SAFETY: openlog keeps the pointer, so the string is leaked.
         unsafe { libc::openlog(ident.into_raw(), libc::LOG_PID | libc::LOG_NDELAY | libc::LOG_NOWAIT, facility) };
@@ -237,7 +237,7 @@ pub fn cycles() -> u64 {
 }
 
 /// Is standard output a terminal?
-pub fn stdout_is_terminal() -> bool {
+pub(crate) fn stdout_is_terminal() -> bool {
     use std::io::IsTerminal;
     std::io::stdout().is_terminal()
 }

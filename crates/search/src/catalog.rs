@@ -16,7 +16,7 @@ use super::vocabulary::{self, Dictionaries, WordChange};
 /// The maximum number of indexes on one server.
 pub const INDEXES_MAX: usize = 1024;
 /// The maximum number of aliases of one index.
-pub const ALIASES_MAX: usize = 1024;
+pub(crate) const ALIASES_MAX: usize = 1024;
 
 static NO_EXTENSION: LazyLock<Arc<Extension>> = LazyLock::new(Arc::default);
 
@@ -153,7 +153,7 @@ impl Catalog {
                 let position = self.resolve(name)?;
                 let old = self.definitions[position].schema.clone();
                 let mut extension = Extension::clone(self.extension(&old.name));
-                self.definitions[position].schema = Arc::new(old.altered_with(&mut extension, rest)?);
+                self.definitions[position].schema = Arc::new(old.altered(&mut extension, rest)?);
                 self.set_extension(&old.name, extension);
                 position
             }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::schema::{Language, Schema};
 
 /// A placeholder word for punctuation or a line end between two ideographs, so that they do not count as adjacent.
-pub const CLAUSE_END: &[u8] = "。".as_bytes();
+pub(crate) const CLAUSE_END: &[u8] = "。".as_bytes();
 
 /// The words of a text, unescaped and in lower case.
 ///
@@ -46,7 +46,7 @@ pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<us
 }
 
 /// Does the text begin with a character of a script that has no spaces: Han, kana or bopomofo?
-pub fn starts_with_ideograph(text: &[u8]) -> bool {
+pub(crate) fn starts_with_ideograph(text: &[u8]) -> bool {
     first_character(text).is_some_and(is_ideograph)
 }
 
@@ -68,7 +68,7 @@ pub fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// Whether the index omits this word as a stop word. The word must be in lower case; the schema's stop words are in
 /// lower case and sorted.
-pub fn is_stop_word(schema: &Schema, word: &[u8]) -> bool {
+pub(crate) fn is_stop_word(schema: &Schema, word: &[u8]) -> bool {
     match &schema.stop_words {
         Some(stop_words) => stop_words.binary_search_by(|stop_word| stop_word[..].cmp(word)).is_ok(),
         None => is_default_stop_word(word),

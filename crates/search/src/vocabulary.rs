@@ -75,7 +75,7 @@ impl WordChange {
 
 impl Synonyms {
     /// Adds a term to a group. Returns whether it is new there.
-    pub fn insert(&mut self, group: &[u8], term: &[u8]) -> Result<bool, CommandError> {
+    pub(crate) fn insert(&mut self, group: &[u8], term: &[u8]) -> Result<bool, CommandError> {
         if group.contains(&0) || term.contains(&0) {
             return Err(CommandError::err("a synonym or its group cannot contain a NUL byte"));
         }
@@ -87,39 +87,39 @@ impl Synonyms {
         check_bytes(self.memory_bytes()).map(|()| is_new)
     }
 
-    pub fn groups_of(&self, term: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn groups_of(&self, term: &[u8]) -> impl Iterator<Item = &[u8]> {
         partners(&self.by_term, term)
     }
 
     /// The members of all groups of `term`, itself included. A word appears once for each group.
-    pub fn of(&self, term: &[u8]) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn of(&self, term: &[u8]) -> impl Iterator<Item = &[u8]> {
         self.groups_of(term).flat_map(|group| partners(&self.by_group, group))
     }
 
     /// The terms in order.
-    pub fn terms(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn terms(&self) -> impl Iterator<Item = &[u8]> {
         let mut previous = None;
         self.by_term.iter_from(b"").map(|pair| split(pair).0).filter(move |term| previous.replace(*term) != Some(*term))
     }
 
-    pub fn term_count(&self) -> usize {
+    pub(crate) fn term_count(&self) -> usize {
         self.term_count
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_term.len()
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         2 * self.by_term.memory_bytes()
     }
 
-    pub fn includes(&self, other: &Synonyms) -> bool {
+    pub(crate) fn includes(&self, other: &Synonyms) -> bool {
         other.by_group.without(&self.by_group).next().is_none()
     }
 
     /// The commands that add what `older` lacks.
-    pub fn commands_since(&self, older: &Synonyms, index: &[u8]) -> Vec<Words> {
+    pub(crate) fn commands_since(&self, older: &Synonyms, index: &[u8]) -> Vec<Words> {
         let added: Vec<_> = self.by_group.without(&older.by_group).map(split).collect();
         let commands = |pairs: &[(&[u8], &[u8])]| {
             WordChange::Synonyms.commands(&[index, pairs[0].0], &pairs.iter().map(|pair| pair.1).collect::<Vec<_>>())

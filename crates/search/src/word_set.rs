@@ -17,26 +17,26 @@ pub(crate) struct WordSet {
 }
 
 impl WordSet {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes + WORD_BYTES * self.len
     }
 
-    pub fn contains(&self, word: &[u8]) -> bool {
+    pub(crate) fn contains(&self, word: &[u8]) -> bool {
         self.locate(word).1.is_ok()
     }
 
     /// The words that are not less than `from`, in order.
-    pub fn iter_from<'a>(&'a self, from: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub(crate) fn iter_from<'a>(&'a self, from: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (chunk, Ok(offset) | Err(offset)) = self.locate(from);
         self.chunks[chunk..].iter().flat_map(|chunk| chunk.iter()).skip(offset).map(Vec::as_slice)
     }
 
     /// The words that `other` lacks, in order.
-    pub fn without<'a>(&'a self, other: &'a WordSet) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn without<'a>(&'a self, other: &'a WordSet) -> impl Iterator<Item = &'a [u8]> {
         let is_shared = |chunk: &Arc<Vec<Vec<u8>>>| {
             other.chunks.get(other.chunk_of(&chunk[0])).is_some_and(|others| Arc::ptr_eq(others, chunk))
         };
@@ -45,7 +45,7 @@ impl WordSet {
     }
 
     /// Returns whether the word is new.
-    pub fn insert(&mut self, word: &[u8]) -> bool {
+    pub(crate) fn insert(&mut self, word: &[u8]) -> bool {
         let (chunk, Err(offset)) = self.locate(word) else { return false };
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
@@ -63,7 +63,7 @@ impl WordSet {
     }
 
     /// Returns whether the word was present.
-    pub fn remove(&mut self, word: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, word: &[u8]) -> bool {
         let (chunk, Ok(offset)) = self.locate(word) else { return false };
         let words = Arc::make_mut(&mut self.chunks[chunk]);
         words.remove(offset);

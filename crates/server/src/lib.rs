@@ -6,6 +6,7 @@
 //!
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod acl;
 pub mod dispatch;

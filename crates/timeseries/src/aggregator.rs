@@ -83,7 +83,7 @@ impl Aggregator {
 
 impl Accumulator {
     /// An empty bucket between `edges` that follows the sample `previous`.
-    pub fn new(aggregator: Aggregator, edges: [u64; 2], previous: Option<Sample>) -> Accumulator {
+    pub(crate) fn new(aggregator: Aggregator, edges: [u64; 2], previous: Option<Sample>) -> Accumulator {
         let (value, second) = if matches!(aggregator, Min | Max | Range) { (f64::MIN, f64::MAX) } else { (0.0, 0.0) };
         let previous = previous.filter(|sample| !sample.value.is_nan());
         Accumulator {
@@ -100,7 +100,7 @@ impl Accumulator {
     }
 
     #[inline]
-    pub fn add(&mut self, samples: &[Sample]) {
+    pub(crate) fn add(&mut self, samples: &[Sample]) {
         let mut state = *self;
         let numbers = samples.iter().filter(|sample| !sample.value.is_nan());
         let mut values = numbers.clone().map(|sample| sample.value);
@@ -163,7 +163,7 @@ impl Accumulator {
     }
 
     /// The value of the bucket. `next` is the sample after it.
-    pub fn result(&self, next: Option<Sample>) -> f64 {
+    pub(crate) fn result(&self, next: Option<Sample>) -> f64 {
         let count = self.count as f64;
         let next = next.filter(|sample| !sample.value.is_nan());
         let variance = || match self.count {
@@ -188,7 +188,7 @@ impl Accumulator {
     }
 
     /// Like `result`, for a `reversed` aggregator. `next` is the sample before the bucket in time.
-    pub fn reversed_result(&self, next: Option<Sample>) -> f64 {
+    pub(crate) fn reversed_result(&self, next: Option<Sample>) -> f64 {
         match self.aggregator.reversed() {
             // An empty bucket repeats the earlier value, never the later one.
             Last if !self.has_samples => next.map_or(f64::NAN, |sample| sample.value),

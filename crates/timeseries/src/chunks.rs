@@ -22,38 +22,38 @@ struct Closed {
 }
 
 impl Chunks {
-    pub fn new(encoding: Encoding) -> Chunks {
+    pub(crate) fn new(encoding: Encoding) -> Chunks {
         Chunks { closed: None, open: Chunk::new(encoding) }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.closed.as_ref().map_or(0, |closed| closed.chunks.len()) + 1
     }
 
-    pub fn get(&self, index: usize) -> &Chunk {
+    pub(crate) fn get(&self, index: usize) -> &Chunk {
         self.closed.as_ref().and_then(|closed| closed.chunks.get(index)).map_or(&self.open, |chunk| chunk)
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.closed.as_ref().map_or(0, |closed| closed.count) + self.open.count()
     }
 
-    pub fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.closed.as_ref().map_or(0, |closed| closed.bytes) + self.open.data.len()
     }
 
     #[inline]
-    pub fn last(&self) -> Option<Sample> {
+    pub(crate) fn last(&self) -> Option<Sample> {
         (self.open.count > 0).then_some(self.open.end.sample)
     }
 
     /// The index of the first chunk that ends at or after `time`, or else of the last.
-    pub fn find(&self, time: u64) -> usize {
+    pub(crate) fn find(&self, time: u64) -> usize {
         self.closed.as_ref().map_or(0, |closed| closed.chunks.partition_point(|chunk| chunk.end.sample.time < time))
     }
 
     /// Calls `visit` with successive runs of the samples from `from` to `to`, inclusive.
-    pub fn visit(&self, from: u64, to: u64, mut visit: impl FnMut(&[Sample])) {
+    pub(crate) fn visit(&self, from: u64, to: u64, mut visit: impl FnMut(&[Sample])) {
         let mut samples = Vec::new();
         for index in self.find(from)..=self.find(to) {
             samples.clear();
@@ -63,7 +63,7 @@ impl Chunks {
     }
 
     /// The first sample at or after `time`, and the number of samples from it to the end.
-    pub fn tail(&self, time: u64) -> (Option<Sample>, usize) {
+    pub(crate) fn tail(&self, time: u64) -> (Option<Sample>, usize) {
         let count = |indexes: std::ops::Range<usize>| indexes.map(|index| self.get(index).count()).sum::<usize>();
         let index = self.find(time);
         let rest = if index < self.len() / 2 { self.count() - count(0..index) } else { count(index..self.len()) };
@@ -73,19 +73,19 @@ impl Chunks {
     }
 
     /// The first sample after `time`.
-    pub fn after(&self, time: u64) -> Option<Sample> {
+    pub(crate) fn after(&self, time: u64) -> Option<Sample> {
         self.get(self.find(time.checked_add(1)?)).samples().into_iter().find(|sample| sample.time > time)
     }
 
     /// The last sample before `time`.
-    pub fn before(&self, time: u64) -> Option<Sample> {
+    pub(crate) fn before(&self, time: u64) -> Option<Sample> {
         let index = self.find(time);
         let inside = self.get(index).samples().into_iter().rfind(|sample| sample.time < time);
         inside.or_else(|| Some(self.get(index.checked_sub(1)?).end.sample))
     }
 
     /// Appends a chunk that is not empty, and later than all samples.
-    pub fn push(&mut self, chunk: Chunk) {
+    pub(crate) fn push(&mut self, chunk: Chunk) {
         let last = std::mem::replace(&mut self.open, chunk);
         if last.count > 0 {
             let closed = Arc::make_mut(self.closed.get_or_insert_default());
@@ -94,7 +94,7 @@ impl Chunks {
     }
 
     /// Replaces the samples of a chunk. It is split if it exceeds `bytes_max` by a fifth, and removed if it is empty.
-    pub fn rewrite(&mut self, index: usize, samples: &[Sample], bytes_max: usize) {
+    pub(crate) fn rewrite(&mut self, index: usize, samples: &[Sample], bytes_max: usize) {
         let encoding = self.open.encoding;
         let mut parts = vec![Chunk::of(encoding, samples)];
         if parts[0].used_bytes() > bytes_max + bytes_max / 5 {
@@ -119,7 +119,7 @@ impl Chunks {
     }
 
     /// Removes chunks other than the last.
-    pub fn remove(&mut self, indexes: std::ops::Range<usize>) {
+    pub(crate) fn remove(&mut self, indexes: std::ops::Range<usize>) {
         if let Some(closed) = self.closed.as_mut()
             && !indexes.is_empty()
         {
@@ -128,7 +128,7 @@ impl Chunks {
     }
 
     /// Removes the samples from `from` to `to`, inclusive. Returns their number.
-    pub fn delete(&mut self, from: u64, to: u64, bytes_max: usize) -> usize {
+    pub(crate) fn delete(&mut self, from: u64, to: u64, bytes_max: usize) -> usize {
         let count = self.count();
         let first = self.find(from);
         let last = self.find(to);
@@ -144,7 +144,7 @@ impl Chunks {
     }
 
     /// Defragments the list of chunks, unless a clone shares it.
-    pub fn relocate_list(&mut self, relocator: &mut impl Relocator) {
+    pub(crate) fn relocate_list(&mut self, relocator: &mut impl Relocator) {
         let Some(closed) = self.closed.as_mut().and_then(Arc::get_mut) else { return };
         // Both conversions keep the allocation.
         let mut list = Vec::from(std::mem::take(&mut closed.chunks));
@@ -153,7 +153,7 @@ impl Chunks {
     }
 
     /// Defragments a chunk, unless a clone shares it.
-    pub fn relocate(&mut self, index: usize, relocator: &mut impl Relocator) {
+    pub(crate) fn relocate(&mut self, index: usize, relocator: &mut impl Relocator) {
         if index + 1 >= self.len() {
             relocator.bytes(&mut self.open.data);
             return;

@@ -225,7 +225,7 @@ impl Series {
 }
 
 impl Retained<'_> {
-    pub fn before(self, time: u64) -> Option<Sample> {
+    pub(crate) fn before(self, time: u64) -> Option<Sample> {
         self.chunks.before(time).filter(|sample| sample.time >= self.oldest)
     }
 }

@@ -19,7 +19,7 @@ pub fn murmur64a(key: &[u8], seed: u64) -> u64 {
 
 /// The 32-bit MurmurHash2.
 #[inline]
-pub fn murmur32(key: &[u8], seed: u32) -> u32 {
+pub(crate) fn murmur32(key: &[u8], seed: u32) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut h = seed ^ key.len() as u32;
     let (words, rest) = key.as_chunks::<4>();

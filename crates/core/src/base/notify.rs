@@ -33,7 +33,7 @@ bits! {
 impl Notify {
     /// The classes that the letter `A` stands for. It excludes the events for key misses, new keys, overwritten keys
     /// and type changes.
-    pub const ALL_CLASSES: Notify = Notify::GENERIC
+    pub(crate) const ALL_CLASSES: Notify = Notify::GENERIC
         .or(Notify::STRING)
         .or(Notify::LIST)
         .or(Notify::SET)

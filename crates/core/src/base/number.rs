@@ -151,7 +151,7 @@ pub(super) fn parse_exponent(bytes: &[u8]) -> Option<i64> {
 
 /// Converts `value` to an integer if it has no fraction and its magnitude is at most 2^62. Redis prints such doubles as
 /// integers.
-pub fn f64_as_i64(value: f64) -> Option<i64> {
+pub(crate) fn f64_as_i64(value: f64) -> Option<i64> {
     const LIMIT: f64 = (1u64 << 62) as f64;
     (value.abs() <= LIMIT && value.trunc() == value).then_some(value as i64)
 }
@@ -293,7 +293,7 @@ impl Decimal {
 
 /// The number of bytes that [`Decimal::i64`] prints for `value`. This is the string length of a value that is stored as
 /// an integer.
-pub fn decimal_len(value: i64) -> usize {
+pub(crate) fn decimal_len(value: i64) -> usize {
     let digits = value.unsigned_abs().checked_ilog10().map_or(1, |log| log as usize + 1);
     digits + usize::from(value < 0)
 }

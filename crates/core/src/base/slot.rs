@@ -125,7 +125,7 @@ static TABLES: [[u16; 256]; 8] = {
 
 /// The XMODEM variant of CRC-16: polynomial 0x1021, initial value 0.
 #[inline]
-pub fn crc16(bytes: &[u8]) -> u16 {
+pub(crate) fn crc16(bytes: &[u8]) -> u16 {
     let (blocks, rest) = bytes.as_chunks::<8>();
     let crc = blocks.iter().fold(0u16, |crc, block| {
         let [a, b, c, d, e, f, g, h] = block.map(usize::from);

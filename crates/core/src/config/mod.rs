@@ -16,7 +16,8 @@ pub mod protected_mode;
 mod repl_compression;
 pub mod rewrite;
 pub mod rewrite_plan;
-pub mod samples;
+#[cfg(test)]
+mod samples;
 pub mod set;
 mod setting;
 pub mod source_lines;

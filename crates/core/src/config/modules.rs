@@ -12,7 +12,7 @@ pub struct BuiltInModule {
 }
 
 /// The built-in modules other than `timeseries`.
-pub const BUILT_IN_MODULES: [BuiltInModule; 4] = [
+pub(crate) const BUILT_IN_MODULES: [BuiltInModule; 4] = [
     BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
     BuiltInModule { name: "search", version: 80_000, files: &["redisearch.so", "libsearch.so"] },
@@ -31,7 +31,7 @@ impl BuiltInModule {
 }
 
 /// Does this path name RedisTimeSeries?
-pub fn is_time_series(path: &[u8]) -> bool {
+pub(crate) fn is_time_series(path: &[u8]) -> bool {
     BuiltInModule::of_path(path).is_some_and(|module| module.name == TIME_SERIES.name)
 }
 

@@ -42,23 +42,12 @@ pub struct Owned<'a> {
 }
 
 /// Returns the rewritten content of the file at `path`, in redis.conf or TOML format as its name implies. `old` is the
-/// current content, which is empty if there is no file.
+/// current content, which is empty if there is no file. Given `dir_after`, each relative `include` of a redis.conf keeps
+/// the directory from which it is resolved.
 ///
 /// # Errors
 /// If the file is TOML and is invalid, or TOML cannot represent a value.
 pub fn rewrite_file(
-    path: &[u8],
-    old: &[u8],
-    config: &Config,
-    owned: &[Owned<'_>],
-    extent: Extent,
-) -> Result<Vec<u8>, String> {
-    rewrite_file_from(None, &RewritePlan::default(), path, old, config, owned, extent)
-}
-
-/// Like [`rewrite_file`], but follows `plan`. Given `dir_after`, each relative `include` of a redis.conf keeps the
-/// directory from which it is resolved.
-pub fn rewrite_file_from(
     dir_after: Option<DirResolver<'_>>,
     plan: &RewritePlan,
     path: &[u8],

@@ -6,7 +6,7 @@ use super::special::ReplicaOf;
 use super::table::{Config, DIRECTIVES};
 
 /// The text of `config/russet.conf`: every directive with its default, commented out.
-pub fn sample_conf() -> String {
+pub(crate) fn sample_conf() -> String {
     let head = "# Russet's directives with their defaults, in the format of redis.conf.\n\
                 # Remove the # before a line to change its value. Memory sizes take b, k, kb, m, mb, g, gb.\n";
     sample(head, |directive, config| {
@@ -20,7 +20,7 @@ pub fn sample_conf() -> String {
 }
 
 /// The text of `config/russet.toml`: the same in TOML.
-pub fn sample_toml() -> String {
+pub(crate) fn sample_toml() -> String {
     let head = "# Russet's directives with their defaults, in TOML. The names are those of redis.conf; a directive that is\n\
                 # repeated there is an array here.\n";
     sample(head, |directive, config| {

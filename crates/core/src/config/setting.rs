@@ -265,30 +265,30 @@ impl Setting for Text {
 /// String validators that the directive table refers to.
 pub(super) mod check {
     /// Accepts a file name, but not a path. `empty` and `path` are the error messages for an empty name and for a path.
-    pub fn filename(word: &[u8], empty: &'static str, path: &'static str) -> Result<(), &'static str> {
+    pub(crate) fn filename(word: &[u8], empty: &'static str, path: &'static str) -> Result<(), &'static str> {
         if word.is_empty() {
             return Err(empty);
         }
         if word.contains(&b'/') { Err(path) } else { Ok(()) }
     }
 
-    pub fn dbfilename(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn dbfilename(word: &[u8]) -> Result<(), &'static str> {
         if word.contains(&b'/') { Err("dbfilename can't be a path, just a filename") } else { Ok(()) }
     }
 
-    pub fn appendfilename(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn appendfilename(word: &[u8]) -> Result<(), &'static str> {
         filename(word, "appendfilename can't be empty", "appendfilename can't be a path, just a filename")
     }
 
-    pub fn appenddirname(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn appenddirname(word: &[u8]) -> Result<(), &'static str> {
         filename(word, "appenddirname can't be empty", "appenddirname can't be a path, just a dirname")
     }
 
-    pub fn backupdirname(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn backupdirname(word: &[u8]) -> Result<(), &'static str> {
         filename(word, "backupdirname can't be empty", "backupdirname can't be a path, just a dirname")
     }
 
-    pub fn cluster_config_file(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn cluster_config_file(word: &[u8]) -> Result<(), &'static str> {
         if word.is_empty() { Err("cluster-config-file can't be empty") } else { Ok(()) }
     }
 
@@ -340,25 +340,25 @@ pub(super) mod check {
     }
 
     /// Accepts an address that has no character that would corrupt its line in nodes.conf.
-    pub fn announced_ip(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn announced_ip(word: &[u8]) -> Result<(), &'static str> {
         if word.iter().any(|byte| !byte.is_ascii_graphic() || b",=@\"'\\".contains(byte)) {
             return Err("Announced IP contained invalid character");
         }
         if word.len() >= 46 { Err("Announced IP is too long") } else { Ok(()) }
     }
 
-    pub fn ipv4(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn ipv4(word: &[u8]) -> Result<(), &'static str> {
         let text = std::str::from_utf8(word).unwrap_or("?");
         if text.is_empty() || text.parse::<std::net::Ipv4Addr>().is_ok() { Ok(()) } else { Err("Invalid IPv4 address") }
     }
 
-    pub fn ipv6(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn ipv6(word: &[u8]) -> Result<(), &'static str> {
         let text = std::str::from_utf8(word).unwrap_or("?");
         if text.is_empty() || text.parse::<std::net::Ipv6Addr>().is_ok() { Ok(()) } else { Err("Invalid IPv6 address") }
     }
 
     /// Validates a process title template: each `{...}` must name a known variable.
-    pub fn proc_title(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn proc_title(word: &[u8]) -> Result<(), &'static str> {
         const VARIABLES: [&[u8]; 7] =
             [b"title", b"listen-addr", b"server-mode", b"port", b"tls-port", b"unixsocket", b"config-file"];
         const REFUSED: &str = "template format is invalid or contains unknown variables";
@@ -378,7 +378,7 @@ pub(super) mod check {
     }
 
     /// Accepts a space-separated list of names, which may be empty.
-    pub fn peer_names(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn peer_names(word: &[u8]) -> Result<(), &'static str> {
         if word.iter().any(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)) {
             return Err(
                 "tls-expected-peer-name must not contain whitespace other than spaces separating names; use an empty \
@@ -392,7 +392,7 @@ pub(super) mod check {
     }
 
     /// Accepts a version of the form `major.minor.patch`, or an empty string.
-    pub fn version(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn version(word: &[u8]) -> Result<(), &'static str> {
         let parts = word.split(|byte| *byte == b'.');
         let is_number = |part: &[u8]| (1..=4).contains(&part.len()) && part.iter().all(u8::is_ascii_digit);
         if word.is_empty() || parts.clone().count() == 3 && parts.clone().all(is_number) {
@@ -402,7 +402,7 @@ pub(super) mod check {
     }
 
     /// Accepts only the C locale, which needs no collation tables.
-    pub fn locale(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn locale(word: &[u8]) -> Result<(), &'static str> {
         match word {
             b"" | b"C" | b"POSIX" | b"C.UTF-8" | b"C.utf8" => Ok(()),
             _ => Err("Invalid locale name"),
@@ -410,7 +410,7 @@ pub(super) mod check {
     }
 
     /// Accepts a file name with the prefix `aof:` or `rdb:`, or an empty string.
-    pub fn preload_file(word: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn preload_file(word: &[u8]) -> Result<(), &'static str> {
         let is_known = word.is_empty() || word.starts_with(b"aof:") || word.starts_with(b"rdb:");
         if is_known { Ok(()) } else { Err("preload-file must be in the form aof:filename or rdb:filename") }
     }

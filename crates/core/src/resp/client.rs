@@ -36,7 +36,7 @@ impl Reply {
     }
 
     /// Like `parse`, but limits bulk strings to `bulk_bytes_max` bytes.
-    pub fn parse_up_to(stream: &[u8], bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
+    pub(crate) fn parse_up_to(stream: &[u8], bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
         parse(stream, 0, bulk_bytes_max)
     }
 }

@@ -275,15 +275,6 @@ impl Output {
         self.long_pieces().map(LongReply::owned_bytes).sum()
     }
 
-    /// Moves the tail buffer into the queue if it has reached the chunk size. Call this after writing directly to
-    /// `tail`; `Reply` does not need it.
-    #[inline]
-    pub fn limit_tail(&mut self) {
-        if self.tail.len() >= CHUNK_BYTES {
-            self.seal();
-        }
-    }
-
     /// The number of queued pieces. It corresponds to the number of reply nodes that CLIENT LIST reports as `oll`.
     pub fn piece_count(&self) -> usize {
         self.pieces.len()

@@ -13,7 +13,7 @@ const INLINE_MAX: usize = 64 * 1024;
 const UNAUTHENTICATED_ARGS_MAX: i64 = 10;
 const UNAUTHENTICATED_BULK_MAX: i64 = 16 * 1024;
 /// An unfinished argument of at least this size is read into an allocation of its own.
-pub const BIG_ARG: usize = 32 * 1024;
+pub(crate) const BIG_ARG: usize = 32 * 1024;
 
 /// A malformed request. The connection is closed after the reply.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -29,39 +29,39 @@ pub(super) mod ffi {
     use libc::{c_int, c_void, size_t};
     use russet_native as _;
 
-    pub const MALLOCX_ZERO: c_int = 0x40;
+    pub(crate) const MALLOCX_ZERO: c_int = 0x40;
     #[cfg(not(any(miri, fuzzing)))]
-    pub const MALLOCX_TCACHE_NONE: c_int = 0x100;
+    pub(crate) const MALLOCX_TCACHE_NONE: c_int = 0x100;
 
     /// The flag for arena 0, which holds the data.
-    pub const MALLOCX_DATA_ARENA: c_int = 1 << 20;
+    pub(crate) const MALLOCX_DATA_ARENA: c_int = 1 << 20;
 
     /// The flag for an alignment, which is a power of two.
-    pub const fn MALLOCX_ALIGN(align: usize) -> c_int {
+    pub(crate) const fn MALLOCX_ALIGN(align: usize) -> c_int {
         align.trailing_zeros() as c_int
     }
 
     #[link(name = "jemalloc_pic", kind = "static")]
     unsafe extern "C" {
         #[link_name = "_rjem_malloc"]
-        pub fn malloc(size: size_t) -> *mut c_void;
+        pub(crate) fn malloc(size: size_t) -> *mut c_void;
         #[link_name = "_rjem_calloc"]
-        pub fn calloc(number: size_t, size: size_t) -> *mut c_void;
+        pub(crate) fn calloc(number: size_t, size: size_t) -> *mut c_void;
         #[link_name = "_rjem_mallocx"]
-        pub fn mallocx(size: size_t, flags: c_int) -> *mut c_void;
+        pub(crate) fn mallocx(size: size_t, flags: c_int) -> *mut c_void;
         #[link_name = "_rjem_rallocx"]
-        pub fn rallocx(ptr: *mut c_void, size: size_t, flags: c_int) -> *mut c_void;
+        pub(crate) fn rallocx(ptr: *mut c_void, size: size_t, flags: c_int) -> *mut c_void;
         #[cfg(not(any(miri, fuzzing)))]
         #[link_name = "_rjem_xallocx"]
-        pub fn xallocx(ptr: *mut c_void, size: size_t, extra: size_t, flags: c_int) -> size_t;
+        pub(crate) fn xallocx(ptr: *mut c_void, size: size_t, extra: size_t, flags: c_int) -> size_t;
         #[link_name = "_rjem_sdallocx"]
-        pub fn sdallocx(ptr: *mut c_void, size: size_t, flags: c_int);
+        pub(crate) fn sdallocx(ptr: *mut c_void, size: size_t, flags: c_int);
         #[cfg(test)]
         #[link_name = "_rjem_nallocx"]
-        pub fn nallocx(size: size_t, flags: c_int) -> size_t;
+        pub(crate) fn nallocx(size: size_t, flags: c_int) -> size_t;
         #[cfg(not(any(miri, fuzzing)))]
         #[link_name = "_rjem_mallctl"]
-        pub fn mallctl(
+        pub(crate) fn mallctl(
             name: *const c_char,
             old: *mut c_void,
             old_len: *mut size_t,
@@ -70,10 +70,10 @@ pub(super) mod ffi {
         ) -> c_int;
         #[cfg(not(any(miri, fuzzing)))]
         #[link_name = "_rjem_mallctlnametomib"]
-        pub fn mallctlnametomib(name: *const c_char, mib: *mut size_t, mib_len: *mut size_t) -> c_int;
+        pub(crate) fn mallctlnametomib(name: *const c_char, mib: *mut size_t, mib_len: *mut size_t) -> c_int;
         #[cfg(not(any(miri, fuzzing)))]
         #[link_name = "_rjem_mallctlbymib"]
-        pub fn mallctlbymib(
+        pub(crate) fn mallctlbymib(
             mib: *const size_t,
             mib_len: size_t,
             old: *mut c_void,

@@ -61,7 +61,7 @@ impl<C: Contents> Block<C> {
     ///
     /// # Panics
     /// When a part is longer than its length, or all together longer than the capacity.
-    pub fn of_parts(capacity: usize, parts: &[(&[u8], usize)]) -> Block<C> {
+    pub(crate) fn of_parts(capacity: usize, parts: &[(&[u8], usize)]) -> Block<C> {
         let layout = Self::layout(capacity);
         assert!(parts.iter().all(|(bytes, length)| bytes.len() <= *length));
         assert!(parts.iter().map(|part| part.1).sum::<usize>() <= capacity);
@@ -113,7 +113,7 @@ impl<C: Contents> Block<C> {
 
     /// Whether this is the only reference to the block.
     #[inline]
-    pub fn is_unique(&self) -> bool {
+    pub(crate) fn is_unique(&self) -> bool {
         // Acquire ordering makes the accesses of former owners happen before this owner's writes.
         self.header().refs.load(Ordering::Acquire) == 1
     }
@@ -196,7 +196,7 @@ impl<C: Contents> Drop for Block<C> {
 
 /// The content capacity of the smallest allocation that holds `content` bytes and wastes nothing: allocation
 /// sizes are jemalloc's classes, 8 bytes apart up to 128 and then eight to each doubling.
-pub fn capacity_for(content: usize) -> usize {
+pub(crate) fn capacity_for(content: usize) -> usize {
     size_class(content + HEADER_BYTES) - HEADER_BYTES
 }
 

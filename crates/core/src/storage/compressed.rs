@@ -84,7 +84,7 @@ thread_local! {
 
 impl Encoder {
     /// An encoder without a dictionary.
-    pub fn untrained(totals: &Arc<Totals>) -> Encoder {
+    pub(crate) fn untrained(totals: &Arc<Totals>) -> Encoder {
         let dictionary =
             Arc::new(Dictionary { tables: None, content: Default::default(), totals: totals.clone(), _charge: None });
         Encoder { tables: None, dictionary }
@@ -133,7 +133,7 @@ impl Encoder {
     }
 
     /// An encoder for the dictionary of an overwritten value. Building its tables costs as much as compressing 100 KB.
-    pub fn rebuild(predecessor: &Predecessor) -> Option<Encoder> {
+    pub(crate) fn rebuild(predecessor: &Predecessor) -> Option<Encoder> {
         let dictionary = predecessor.dictionary.clone();
         Some(Encoder { tables: Some(tables_of(&dictionary.content())?), dictionary })
     }
@@ -147,7 +147,7 @@ impl Encoder {
         self.dictionary.content.1
     }
 
-    pub fn has_dictionary_of(&self, predecessor: &Predecessor) -> bool {
+    pub(crate) fn has_dictionary_of(&self, predecessor: &Predecessor) -> bool {
         Arc::ptr_eq(&self.dictionary, &predecessor.dictionary)
     }
 
@@ -155,12 +155,12 @@ impl Encoder {
         std::ptr::eq(Arc::as_ptr(&self.dictionary), value.address())
     }
 
-    pub fn is_trained(&self) -> bool {
+    pub(crate) fn is_trained(&self) -> bool {
         self.tables.is_some()
     }
 
     /// Whether any value refers to this encoder's dictionary.
-    pub fn has_values(&self) -> bool {
+    pub(crate) fn has_values(&self) -> bool {
         Arc::strong_count(&self.dictionary) > 1
     }
 
@@ -214,7 +214,7 @@ impl Predecessor {
 
     /// Estimates the stored length of a string of `plain_len` bytes that compresses at the same ratio as the
     /// predecessor.
-    pub fn stored_len_for(&self, plain_len: usize) -> usize {
+    pub(crate) fn stored_len_for(&self, plain_len: usize) -> usize {
         (plain_len as u64 * u64::from(self.stored_len) / u64::from(self.plain_len.max(1))) as usize
     }
 }

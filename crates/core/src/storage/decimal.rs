@@ -4,7 +4,7 @@
 /// The value of `text` if it is the canonical decimal form of an `i64`: no sign but `-`, no leading zeros, no
 /// `-0`, no spaces.
 #[inline]
-pub fn parse_canonical(text: &[u8]) -> Option<i64> {
+pub(crate) fn parse_canonical(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, text),

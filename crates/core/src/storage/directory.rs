@@ -83,7 +83,7 @@ impl<S: Segment> Directory<S> {
 
     /// The number of elements in all segments, which `adjust` maintains.
     #[inline]
-    pub fn element_count(&self) -> u64 {
+    pub(crate) fn element_count(&self) -> u64 {
         self.len
     }
 
@@ -122,7 +122,7 @@ impl<S: Segment> Directory<S> {
 
     /// The segment that covers `hash`, writable. The caller must report any change of its count to `adjust`.
     #[inline]
-    pub fn segment_mut(&mut self, hash: u64) -> &mut S {
+    pub(crate) fn segment_mut(&mut self, hash: u64) -> &mut S {
         let mut child = &mut self.root;
         loop {
             match child {
@@ -207,7 +207,7 @@ impl<S: Segment> Directory<S> {
     }
 
     /// All segments in order of the hashes that they cover, from the one that covers `hash` on.
-    pub fn segments_from(&self, hash: u64) -> impl Iterator<Item = &S> {
+    pub(crate) fn segments_from(&self, hash: u64) -> impl Iterator<Item = &S> {
         let mut next = Some(hash);
         std::iter::from_fn(move || {
             let (segment, depth) = self.covering(next?);

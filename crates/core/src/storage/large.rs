@@ -9,7 +9,7 @@ use super::mover::Mover;
 use super::shared::Shared;
 
 /// The size of a pointer to an out-of-line entry, as stored in a segment.
-pub const LARGE_POINTER_BYTES: usize = size_of::<NonNull<u8>>();
+pub(crate) const LARGE_POINTER_BYTES: usize = size_of::<NonNull<u8>>();
 
 /// An out-of-line entry: a field (or member) and its value, stored consecutively in one buffer.
 #[derive(Clone)]
@@ -40,11 +40,6 @@ impl LargeEntry {
         &self.bytes[self.field_bytes..]
     }
 
-    /// The value, writable.
-    pub fn value_mut(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.field_bytes..]
-    }
-
     /// Bytes of its allocations.
     pub fn memory_bytes(&self) -> usize {
         size_of::<usize>() + size_of::<LargeEntry>() + super::alloc::good_size(self.bytes.len())
@@ -66,20 +61,6 @@ pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
 pub unsafe fn at(at: &[u8]) -> &LargeEntry {
     // SAFETY: the entry lives as long as the bytes that own its reference, and the result borrows those bytes.
     unsafe { Shared::peek(pointer(at)) }
-}
-
-/// Mutable access to the entry. A shared entry is copied first.
-///
-/// # Safety
-/// As for `at`.
-pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
-    // SAFETY: guaranteed by the caller.
-    let mut entry = unsafe { held(at) };
-    let writable = std::ptr::from_mut(entry.make_mut());
-    // Store the pointer again, because `make_mut` may have replaced it.
-    put(at, ManuallyDrop::into_inner(entry));
-    // SAFETY: after `make_mut`, `at` holds the only reference to the entry, and the result keeps `at` borrowed.
-    unsafe { &mut *writable }
 }
 
 /// Defragments an entry, unless it is shared.

@@ -131,7 +131,7 @@ pub fn next(lp: &[u8], at: usize) -> Option<usize> {
 }
 
 /// The offset of the element before the one at `at`; `at` may be the [`end`].
-pub fn prev(lp: &[u8], at: usize) -> Option<usize> {
+pub(crate) fn prev(lp: &[u8], at: usize) -> Option<usize> {
     (at > HEADER).then(|| entry_before(lp, at))
 }
 
@@ -143,7 +143,7 @@ pub fn get(lp: &[u8], at: usize) -> Element<'_> {
 
 /// The element at `at`, and the offset after it, which may be the [`end`].
 #[inline]
-pub fn get_and_next(lp: &[u8], at: usize) -> (Element<'_>, usize) {
+pub(crate) fn get_and_next(lp: &[u8], at: usize) -> (Element<'_>, usize) {
     decode(lp, at)
 }
 
@@ -201,7 +201,7 @@ pub fn iter(lp: &[u8]) -> Iter<'_> {
 }
 
 /// A double-ended iterator over the elements in the offset range `from..to`. `to` may be the [`end`].
-pub fn iter_between(lp: &[u8], from: usize, to: usize) -> Iter<'_> {
+pub(crate) fn iter_between(lp: &[u8], from: usize, to: usize) -> Iter<'_> {
     debug_assert!(from <= to && to <= end(lp));
     Iter { lp, front: from, back: to }
 }
@@ -280,7 +280,7 @@ pub fn push_back<R: ByteRegion>(region: &mut R, element: Element<'_>) {
 }
 
 /// Appends several elements in one step.
-pub fn push_back_all<'e, R: ByteRegion>(region: &mut R, elements: impl Iterator<Item = Element<'e>> + Clone) {
+pub(crate) fn push_back_all<'e, R: ByteRegion>(region: &mut R, elements: impl Iterator<Item = Element<'e>> + Clone) {
     let bytes: usize = elements.clone().map(entry_bytes).sum();
     let len = region.bytes().len();
     region.splice(len, 0, bytes);
@@ -337,7 +337,7 @@ pub fn remove<R: ByteRegion>(region: &mut R, at: usize, n: usize) -> usize {
 
 /// Removes up to `n` elements that equal `needle`, starting at the front or the back, in a single pass. Returns the
 /// number removed.
-pub fn remove_matches<R: ByteRegion>(region: &mut R, needle: &Needle<'_>, n: usize, order: Order) -> usize {
+pub(crate) fn remove_matches<R: ByteRegion>(region: &mut R, needle: &Needle<'_>, n: usize, order: Order) -> usize {
     let lp = region.bytes();
     let mut gaps: Vec<(usize, usize)> = Vec::new();
     let mut elements = iter(lp);
@@ -460,7 +460,7 @@ fn finish(mut lp: Vec<u8>, len: usize, count: usize) -> Vec<u8> {
 }
 
 /// Copies the offset range `from..to`, which holds `elements` elements, into a new listpack.
-pub fn copy_between(lp: &[u8], from: usize, to: usize, elements: usize) -> Vec<u8> {
+pub(crate) fn copy_between(lp: &[u8], from: usize, to: usize, elements: usize) -> Vec<u8> {
     let mut copy = Vec::with_capacity(to - from + EMPTY.len());
     copy.extend_from_slice(&EMPTY[..HEADER]);
     copy.extend_from_slice(&lp[from..to]);

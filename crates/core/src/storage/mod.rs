@@ -39,7 +39,7 @@ pub mod pass;
 pub mod prefetch;
 pub mod quicklist;
 pub mod region;
-pub mod segment_view;
+pub(crate) mod segment_view;
 pub mod shared;
 pub(crate) mod simd;
 pub mod size_class;

@@ -52,7 +52,7 @@ impl Object {
 
     /// A clone for serialization, which shares its nodes with this object. The clone of a sorted set supports only
     /// ordered iteration, not lookup by member.
-    pub fn clone_for_snapshot(&self) -> Object {
+    pub(crate) fn clone_for_snapshot(&self) -> Object {
         match self {
             Object::Zset(zset) => Object::Zset(Box::new(zset.clone_in_order())),
             other => other.clone(),

@@ -189,7 +189,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// The greatest key that is not greater than this one, and its value.
-    pub fn at_or_before<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    pub(crate) fn at_or_before<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
@@ -205,7 +205,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// Iterates backward over the items, starting at the bound `to`.
-    pub fn iter_back_from<Q: Ord + ?Sized>(&self, to: Bound<&Q>) -> IterBack<'_, K, V>
+    pub(crate) fn iter_back_from<Q: Ord + ?Sized>(&self, to: Bound<&Q>) -> IterBack<'_, K, V>
     where
         K: Borrow<Q>,
     {

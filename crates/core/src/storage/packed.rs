@@ -78,7 +78,7 @@ impl<'a> Item<'a> {
 
     /// The number, if this is one.
     #[inline]
-    pub fn as_f64(self) -> Option<f64> {
+    pub(crate) fn as_f64(self) -> Option<f64> {
         match self {
             Item::Int(value) => Some(value as f64),
             Item::Float(value) => Some(value),
@@ -197,7 +197,7 @@ pub fn find(packed: &[u8], stride: usize, needle: &[u8]) -> Option<usize> {
 
 /// As [`find`], from the group at offset `at` on.
 #[inline]
-pub fn find_from(packed: &[u8], at: usize, stride: usize, needle: &[u8]) -> Option<usize> {
+pub(crate) fn find_from(packed: &[u8], at: usize, stride: usize, needle: &[u8]) -> Option<usize> {
     let item = Item::from_text(needle);
     match item {
         Item::Str(text) if text.len() <= SHORT_MAX => find_short(packed, at, stride, text),

@@ -181,7 +181,7 @@ impl PagedBytes {
 
     /// Is the array too large to stay in the nearest CPU caches, so that `prefetch` pays off?
     #[inline]
-    pub fn wants_prefetch(&self) -> bool {
+    pub(crate) fn wants_prefetch(&self) -> bool {
         self.len() > EXTENT_BYTES / 4
     }
 

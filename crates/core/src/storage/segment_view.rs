@@ -12,7 +12,7 @@ use super::large;
 use super::mover::Mover;
 
 /// The size of the header, in bytes.
-pub const HEAD: usize = 8;
+pub(crate) const HEAD: usize = 8;
 
 /// A read-only view of the packed bytes. `C` is the layout after the head; its module adds the layout-specific methods.
 pub struct View<'a, C> {
@@ -82,7 +82,7 @@ impl<L: Layout> Contents for L {
 }
 
 /// The memory of a block, including its out-of-line elements.
-pub fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
+pub(crate) fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
     let mut bytes = block.memory_bytes();
     L::for_each_large(block.bytes(), |at| {
         // SAFETY: `at` begins with a pointer of this live block.
@@ -92,7 +92,7 @@ pub fn memory_bytes<L: Layout>(block: &Block<L>) -> usize {
 }
 
 /// Defragments a block and its out-of-line elements.
-pub fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
+pub(crate) fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
     let Some(bytes) = block.relocate(mover) else { return };
     let start = bytes.as_ptr().addr();
     let mut places = Vec::new();
@@ -113,31 +113,31 @@ impl<C: Contents> Block<C> {
 
 /// Writes the count.
 #[inline]
-pub fn set_count(bytes: &mut [u8], count: usize) {
+pub(crate) fn set_count(bytes: &mut [u8], count: usize) {
     put_u16(bytes, 0, count);
 }
 
 /// Writes the number of slots.
 #[inline]
-pub fn set_slots(bytes: &mut [u8], slots: usize) {
+pub(crate) fn set_slots(bytes: &mut [u8], slots: usize) {
     put_u16(bytes, 2, slots);
 }
 
 /// Writes how many bytes the packed elements take.
 #[inline]
-pub fn set_end(bytes: &mut [u8], end: usize) {
+pub(crate) fn set_end(bytes: &mut [u8], end: usize) {
     put_u16(bytes, 4, end);
 }
 
 /// The little-endian number at `at`.
 #[inline]
-pub fn u16_at(bytes: &[u8], at: usize) -> usize {
+pub(crate) fn u16_at(bytes: &[u8], at: usize) -> usize {
     usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]))
 }
 
 /// Writes a little-endian number at `at`.
 #[inline]
-pub fn put_u16(bytes: &mut [u8], at: usize, n: usize) {
+pub(crate) fn put_u16(bytes: &mut [u8], at: usize, n: usize) {
     debug_assert!(n <= usize::from(u16::MAX));
     bytes[at..at + 2].copy_from_slice(&(n as u16).to_le_bytes());
 }

@@ -54,7 +54,7 @@ impl<T> Shared<T> {
     }
 
     /// Whether this is the only reference to the value.
-    pub fn is_unique(&self) -> bool {
+    pub(crate) fn is_unique(&self) -> bool {
         self.inner().refs.load(Ordering::Acquire) == 1
     }
 

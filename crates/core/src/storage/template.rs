@@ -257,7 +257,7 @@ impl Template {
 
     /// The index of a field name.
     #[inline]
-    pub fn place_of(&self, name: &[u8]) -> Option<usize> {
+    pub(crate) fn place_of(&self, name: &[u8]) -> Option<usize> {
         self.search(name).ok()
     }
 

@@ -78,7 +78,7 @@ pub fn fit_to_ring(array: &mut Array, size: u64, limits: SliceLimits) {
 }
 
 /// Visits all elements in order, each with the number of missing ones before it.
-pub fn for_each_with_gaps(array: &Array, mut visit: impl FnMut(u64, Item<'_>)) {
+pub(crate) fn for_each_with_gaps(array: &Array, mut visit: impl FnMut(u64, Item<'_>)) {
     let mut next = 0;
     array.for_each(|index, item| {
         visit(index - next, item);

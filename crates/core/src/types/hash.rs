@@ -527,7 +527,7 @@ pub fn with_value<'p>(
 }
 
 /// Encodes a hash that uses `template`: the template's number, followed by the packed `values`.
-pub fn template_value<'v>(template: &Template, values: impl Iterator<Item = &'v [u8]>) -> Vec<u8> {
+pub(crate) fn template_value<'v>(template: &Template, values: impl Iterator<Item = &'v [u8]>) -> Vec<u8> {
     let mut bytes = template.number().to_le_bytes().to_vec();
     bytes.extend_from_slice(&packed::EMPTY);
     for value in values {

@@ -77,7 +77,7 @@ pub fn parse_id_or_end(text: &[u8], seq: u64) -> Option<StreamId> {
 }
 
 /// Whether an entry between these IDs may have been deleted, judging by the stream's greatest deleted ID.
-pub fn has_tombstones(stream: &Stream, from: StreamId, to: StreamId) -> bool {
+pub(crate) fn has_tombstones(stream: &Stream, from: StreamId, to: StreamId) -> bool {
     let deleted = stream.max_deleted_id;
     !stream.is_empty() && deleted != StreamId::MIN && from <= deleted && deleted <= to
 }

@@ -32,7 +32,7 @@ impl Keyspace {
 
     /// Sets the policy that interprets the access bits. Existing keys are converted by `renew_access`, and all have
     /// valid bits once it returns false.
-    pub fn set_access(&mut self, access: AccessPolicy) {
+    pub(crate) fn set_access(&mut self, access: AccessPolicy) {
         let before = std::mem::replace(&mut self.policy.access, access);
         self.renew_access_since(before);
         if before == AccessPolicy::Queues && access != before {

@@ -411,7 +411,7 @@ impl Keyspace {
     }
 
     /// Clears the eviction pool after a policy change, because scores of different policies are not comparable.
-    pub fn reset_eviction_pool(&mut self) {
+    pub(crate) fn reset_eviction_pool(&mut self) {
         self.evict_pool.candidates.clear();
         self.queues.forget_candidates();
     }

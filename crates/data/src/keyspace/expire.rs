@@ -13,7 +13,8 @@ const POLLED_DATABASES_MAX: usize = 16;
 
 impl Keyspace {
     /// Deletes up to `limit` expired keys. Returns their number; fewer than `limit` means that no expired key is left.
-    pub fn active_expire_slice(&mut self, limit: usize) -> usize {
+    #[cfg(test)]
+    pub(super) fn active_expire_slice(&mut self, limit: usize) -> usize {
         let mut removed = 0;
         loop {
             let (count, is_finished) = self.active_expire_step(limit - removed);

@@ -18,13 +18,13 @@ pub(super) struct SeriesAndSuggestions {
 impl SeriesAndSuggestions {
     /// Is a value of this type tracked here?
     #[inline]
-    pub fn has(type_: Type) -> bool {
+    pub(crate) fn has(type_: Type) -> bool {
         matches!(type_, Type::TimeSeries | Type::Suggestions)
     }
 
     /// A series that arrives under another name, as by COPY or RESTORE, loses its rules and its source.
     #[cold]
-    pub fn insert(&mut self, entry: &mut EntryMut<'_>) {
+    pub(crate) fn insert(&mut self, entry: &mut EntryMut<'_>) {
         self.count += 1;
         let key = entry.read().key().to_vec();
         let Some(series) = module::write::<Series>(entry) else { return };
@@ -37,7 +37,7 @@ impl SeriesAndSuggestions {
     }
 
     #[inline]
-    pub fn remove(&mut self, entry: EntryRef<'_>) {
+    pub(crate) fn remove(&mut self, entry: EntryRef<'_>) {
         if SeriesAndSuggestions::has(entry.value_type()) {
             self.remove_tracked(entry);
         }

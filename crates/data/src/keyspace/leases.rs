@@ -456,13 +456,8 @@ impl Db<'_> {
         self.lease(key, now).is_some_and(|lease| self.keyspace.leases.token(lease).as_bytes() == token)
     }
 
-    /// Grants a lease on a key that has no valid one. Returns the token.
-    pub fn grant_lease(&mut self, key: &[u8], until: MonoTime) -> String {
-        self.grant_lease_to(0, key, until)
-    }
-
-    /// As `grant_lease`, and records the id of the client that gets the token.
-    pub fn grant_lease_to(&mut self, holder: u64, key: &[u8], until: MonoTime) -> String {
+    /// Grants a lease on a key that has no valid one, to the client with the ID `holder`. Returns the token.
+    pub fn grant_lease(&mut self, holder: u64, key: &[u8], until: MonoTime) -> String {
         let lease = Lease { serial: self.keyspace.leases.next_serial(), until, holder };
         let mut replaced = None;
         self.upsert(key, |record| replaced = record.lease.replace(lease));

@@ -46,7 +46,7 @@ pub fn idle_ms(lru: u32, now: UnixMillis) -> u64 {
 }
 
 /// The access bits of a key that was last accessed this many seconds ago.
-pub fn lru_of_idle(idle_seconds: u64, now: UnixMillis) -> u32 {
+pub(crate) fn lru_of_idle(idle_seconds: u64, now: UnixMillis) -> u32 {
     lru_clock(now).wrapping_sub(idle_seconds.min(u64::from(IDLE_SECONDS_MAX)) as u32) & CLOCK_MAX
 }
 
@@ -55,7 +55,7 @@ pub(super) fn minutes(now: UnixMillis) -> u32 {
 }
 
 /// The LFU access bits of a key that has this frequency `counter` and is accessed now.
-pub fn lfu_of_counter(counter: u8, now: UnixMillis) -> u32 {
+pub(crate) fn lfu_of_counter(counter: u8, now: UnixMillis) -> u32 {
     minutes(now) << 8 | u32::from(counter)
 }
 

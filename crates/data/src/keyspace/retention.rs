@@ -194,11 +194,6 @@ impl Retention {
         self.sweep_up_to(count)
     }
 
-    /// Frees all strings that have no other owner.
-    pub fn sweep_all(&mut self) {
-        self.sweep_up_to(usize::MAX);
-    }
-
     fn sweep_up_to(&mut self, count: usize) -> bool {
         let before = self.strings.len();
         for _ in 0..count.min(before) {

@@ -97,7 +97,7 @@ impl SaveNumber {
     }
 
     /// Whether this is the save `other`, or a later one of the same process.
-    pub fn is_at_least(&self, other: &SaveNumber) -> bool {
+    pub(crate) fn is_at_least(&self, other: &SaveNumber) -> bool {
         self.run_id == other.run_id && self.earlier_saves >= other.earlier_saves
     }
 }

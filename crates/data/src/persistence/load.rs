@@ -113,7 +113,7 @@ impl RdbSource {
     }
 
     /// The loader, after the end.
-    pub fn into_loader(self) -> RdbLoader<'static> {
+    pub(crate) fn into_loader(self) -> RdbLoader<'static> {
         self.loader
     }
 

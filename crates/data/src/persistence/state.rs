@@ -49,8 +49,6 @@ pub struct Running {
     pub all_taken: bool,
     /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
-    /// Unused: `service::memory` monitors the writer's progress instead.
-    pub last_sign: (usize, u64),
 }
 
 /// What is being loaded.
@@ -147,8 +145,6 @@ pub struct Persistence {
     pub rdb_scheduled: bool,
     /// Is a save waiting for the scan of an aborted snapshot to finish?
     pub rdb_waits: bool,
-    /// Unused: the `working-memory` directive limits a snapshot's memory instead.
-    pub copies_max: usize,
     /// Whether a running command has changed the dataset, but has not been propagated yet.
     pub is_ahead: bool,
     /// When a save that was aborted for lack of memory may begin again.
@@ -208,7 +204,6 @@ impl Persistence {
             running: None,
             rdb_scheduled: false,
             rdb_waits: false,
-            copies_max: 0,
             is_ahead: false,
             saves_resume_at: MonoTime(0),
             consecutive_postponements: 0,

@@ -10,7 +10,7 @@ use super::machine;
 
 /// The kind of wrapped function, which determines how its work is estimated.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// `string.rep`.
     Rep,
     /// `string.find` and `match`.
@@ -42,7 +42,7 @@ const ELEMENTS_MAX: usize = 1024;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Result<Function> {
+pub(crate) fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Result<Function> {
     let function = match kind {
         Kind::Rep => rep,
         Kind::Search => search,

@@ -74,7 +74,7 @@ impl Exchange {
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Result<Function> {
+pub(crate) fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Result<Function> {
     // SAFETY: four values are on the stack when the closure is created, and become its upvalues.
     unsafe {
         lua.exec_raw((at_length, raises, table as f64), |state| {
@@ -236,17 +236,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
     }
 }
 
-/// A script to run, with its keys and arguments.
-pub struct Run<'a> {
-    /// The script's key in the table of compiled functions.
-    pub slot: u32,
-    /// The script's KEYS.
-    pub keys: &'a Texts,
-    /// The script's ARGV.
-    pub args: &'a Texts,
-}
-
-/// Like `Run`. Owned arguments are freed as soon as Lua has copied them.
+/// A script to run, with its keys and arguments. Owned arguments are freed as soon as Lua has copied them.
 pub(crate) struct Invocation<'a> {
     pub(crate) slot: u32,
     pub(crate) keys: &'a Texts,
@@ -254,7 +244,7 @@ pub(crate) struct Invocation<'a> {
 }
 
 /// What a script returned.
-pub enum Returned<'a> {
+pub(crate) enum Returned<'a> {
     /// Nothing, or `nil`.
     Nil,
     /// `true` or `false`.
@@ -270,7 +260,7 @@ pub enum Returned<'a> {
 }
 
 /// Runs scripts.
-pub struct Runner {
+pub(crate) struct Runner {
     state: *mut ffi::lua_State,
     function: c_int,
     /// Keeps `function` in the registry, and the state alive.
@@ -314,21 +304,6 @@ impl Runner {
             return Err(mlua::Error::MemoryError("no room on the stack".to_owned()));
         }
         Ok(Runner { state, function, _kept: kept, other, other_registry_index, reused })
-    }
-
-    /// Runs a script. A table result is offered to `list`. Any other result, or a table that `list` declines, goes to
-    /// `with`.
-    ///
-    /// # Errors
-    /// If memory is exhausted.
-    pub fn run<R>(
-        &self,
-        run: &Run<'_>,
-        list: impl FnOnce(List<'_>) -> Option<R>,
-        with: impl FnOnce(Returned<'_>) -> R,
-    ) -> Result<R> {
-        let mut invocation = Invocation { slot: run.slot, keys: run.keys, args: Cow::Borrowed(run.args) };
-        self.invoke(&mut invocation, list, with)
     }
 
     /// Like `run`.

@@ -28,7 +28,7 @@ const SPARSE_SAFE: i64 = 10;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn encoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
+pub(crate) fn encoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
     closure(lua, options, at_length, encode)
 }
 
@@ -36,7 +36,7 @@ pub fn encoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Functi
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn decoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
+pub(crate) fn decoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
     closure(lua, options, at_length, decode)
 }
 

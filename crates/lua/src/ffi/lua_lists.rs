@@ -16,13 +16,13 @@ const SLOTS: c_int = 3;
 pub(super) const STACK_SLOTS_NEEDED: c_int = DEPTH_MAX * SLOTS;
 
 /// A table on top of a Lua stack that has `STACK_SLOTS_NEEDED` free slots.
-pub struct List<'a> {
+pub(crate) struct List<'a> {
     state: *mut ffi::lua_State,
     _stack: PhantomData<&'a ()>,
 }
 
 /// An item in the traversal of a list and its nested lists.
-pub enum Item<'a> {
+pub(crate) enum Item<'a> {
     /// A list of this many values, which follow.
     List(usize),
     /// A value that is not a table.
@@ -40,7 +40,7 @@ impl List<'_> {
     }
 
     /// Visits the list's contents. False if it is not a plain list, or if `see` returns false.
-    pub fn walk(&self, see: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
+    pub(crate) fn walk(&self, see: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
         // SAFETY: by the contract of `on`.
         unsafe {
             let top = ffi::lua_gettop(self.state);

@@ -23,7 +23,7 @@ const VALUES_MAX: usize = 100;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn unpacker(lua: &Lua, at_length: Function) -> Result<Function> {
+pub(crate) fn unpacker(lua: &Lua, at_length: Function) -> Result<Function> {
     // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
     unsafe { lua.exec_raw(at_length, |state| ffi::lua_pushcclosure(state, unpack, 1)) }
 }

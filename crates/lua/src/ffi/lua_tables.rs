@@ -38,7 +38,7 @@ pub(crate) fn sorting(lua: &Lua, function: Function) -> Result<Function> {
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn of_text(lua: &Lua, quickly: Function, slowly: Function) -> Result<Function> {
+pub(crate) fn of_text(lua: &Lua, quickly: Function, slowly: Function) -> Result<Function> {
     // SAFETY: two values are on the stack, and become the upvalues of the closure that replaces them.
     unsafe { lua.exec_raw((quickly, slowly), |state| ffi::lua_pushcclosure(state, by_length, 2)) }
 }
@@ -53,7 +53,7 @@ pub(crate) fn insertion(lua: &Lua, function: Function) -> Result<Function> {
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn removing(lua: &Lua, function: Function) -> Result<Function> {
+pub(crate) fn removing(lua: &Lua, function: Function) -> Result<Function> {
     // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
     unsafe { lua.exec_raw(function, |state| ffi::lua_pushcclosure(state, remove, 1)) }
 }

@@ -50,10 +50,10 @@ thread_local! {
 }
 
 /// The amount of work between two suspensions, in bytes compared or copied.
-pub const WORK_MAX: usize = 16 << 20;
+pub(crate) const WORK_MAX: usize = 16 << 20;
 
 /// Runs `body` inside a machine. While it runs, `stand_still` and `call` are forwarded to `outside`.
-pub fn interruptible<R>(outside: &dyn Outside, body: impl FnOnce() -> R) -> R {
+pub(crate) fn interruptible<R>(outside: &dyn Outside, body: impl FnOnce() -> R) -> R {
     struct Until(Option<Rest>);
     impl Drop for Until {
         fn drop(&mut self) {
@@ -76,14 +76,14 @@ fn replace_rest(rest: Option<Rest>) -> Option<Rest> {
 
 /// Suspends the running machine, if any. Returns whether it must terminate.
 #[inline(never)]
-pub fn stand_still() -> bool {
+pub(crate) fn stand_still() -> bool {
     // SAFETY: the pointer is valid while it is in `REST`: see `interruptible`.
     REST.get().is_some_and(|outside| unsafe { outside.as_ref().rest() })
 }
 
 /// Reports a large allocation by the running machine.
 #[inline(never)]
-pub fn note_growth() {
+pub(crate) fn note_growth() {
     if let Some(outside) = REST.get() {
         // SAFETY: as in `stand_still`.
         unsafe { outside.as_ref().note_growth() };
@@ -143,7 +143,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
 
 /// Counts work, and suspends the running machine after `WORK_MAX`. Returns whether it must terminate.
 #[inline(never)]
-pub fn note_work(work: usize) -> bool {
+pub(crate) fn note_work(work: usize) -> bool {
     let done = WORK.get().saturating_add(work);
     WORK.set(if done < WORK_MAX { done } else { 0 });
     done >= WORK_MAX && stand_still()

@@ -5,14 +5,14 @@
 
 pub(super) mod c_strings;
 mod codec_limits;
-pub mod lua_bounded;
-pub mod lua_calls;
-pub mod lua_json;
-pub mod lua_lists;
-pub mod lua_msgpack;
+pub(crate) mod lua_bounded;
+pub(crate) mod lua_calls;
+pub(crate) mod lua_json;
+pub(crate) mod lua_lists;
+pub(crate) mod lua_msgpack;
 pub(super) mod lua_msgpack_pack;
 pub(super) mod lua_sandbox;
-pub mod lua_tables;
+pub(crate) mod lua_tables;
 pub mod machine;
 
 // Compiled by russet-native. The whole archive is linked because mlua, which calls it, follows this crate on the

@@ -61,7 +61,7 @@ pub(super) fn scan_cursor(arg: &[u8]) -> Result<u64, CommandError> {
 
 impl<'a> ScanOptions<'a> {
     /// Parses the options, which start at argument 3.
-    pub fn parse(argv: &'a [&'a [u8]], group: Group) -> Result<ScanOptions<'a>, CommandError> {
+    pub(crate) fn parse(argv: &'a [&'a [u8]], group: Group) -> Result<ScanOptions<'a>, CommandError> {
         let mut options = ScanOptions { count: 10, pattern: None, names_only: false };
         let mut args = Args::new(argv, 3);
         while args.left() > 0 {
@@ -88,7 +88,7 @@ impl<'a> ScanOptions<'a> {
     }
 
     /// Whether an element with this text matches the MATCH pattern.
-    pub fn matches_pattern(&self, text: &[u8]) -> bool {
+    pub(crate) fn matches_pattern(&self, text: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::is_match(pattern, text, Case::Sensitive))
     }
 }
@@ -189,7 +189,7 @@ pub(super) struct RandomChoice {
 impl RandomChoice {
     /// Replies with the sampled elements, using `show` to write them. A long reply is written from a copy of the entry,
     /// made by `copy`, because the key may change before the whole reply is sent.
-    pub fn reply(
+    pub(crate) fn reply(
         mut self,
         reply: &mut Reply<'_>,
         entry: EntryRef<'_>,

@@ -6,7 +6,7 @@ use crate::resp::Reply;
 type Entry = (&'static str, &'static [&'static str]);
 
 /// Writes the HELP reply.
-pub fn write(reply: &mut Reply<'_>, container: &str, entries: &[Entry]) {
+pub(crate) fn write(reply: &mut Reply<'_>, container: &str, entries: &[Entry]) {
     let lines: usize = entries.iter().map(|(_, about)| 1 + about.len()).sum();
     reply.array(lines + 3);
     reply.simple(&format!("{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));

@@ -254,11 +254,6 @@ impl Node {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
     }
 
-    /// Whether a write of the client at `index` is delayed until there is room, or a backlog has drained.
-    pub fn is_delayed(&mut self, index: ClientIndex) -> bool {
-        self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
-    }
-
     fn begin_slice(&mut self, input_bytes: usize) {
         let now = self.server.host.mono_us();
         self.batch.slice_start_us = now;

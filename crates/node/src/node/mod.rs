@@ -446,7 +446,7 @@ impl Node {
 
     /// Waits briefly for the fsync that this turn requested, if it is likely to be fast. Called after the replies that
     /// need no fsync were sent.
-    pub fn wait_for_quick_sync(&mut self) {
+    pub(crate) fn wait_for_quick_sync(&mut self) {
         // While a script is parked, its writes are not in the append-only file yet.
         if !self.server.waiters.held.is_empty() && !self.is_script_parked() && !self.server.shutdown.is_over {
             commit::wait_for_quick_sync(&mut self.server);

@@ -59,7 +59,7 @@ impl Cluster {
 
     /// Announces this master's slots with a new configuration epoch, so that they win against a claim made in the
     /// meantime. Does nothing if this node has no slots, or already has the highest epoch.
-    pub fn renew_claim(&mut self, now: Now) {
+    pub(crate) fn renew_claim(&mut self, now: Now) {
         self.now = now;
         if self.nodes.myself().is_voter() && self.ensure_highest_epoch() {
             self.announce_claim();
@@ -82,7 +82,7 @@ impl Cluster {
     /// claim. Returns false, and changes nothing, unless a majority of the voters has answered a ping since `asked`,
     /// because other nodes may already serve the slots. `asked` is the time of `ask_about_slots`. Only the epoch
     /// changes, since this node still lists the slots as its own.
-    pub fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
+    pub(crate) fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.now = now;
         if !self.has_majority_answered(asked) {
             return false;

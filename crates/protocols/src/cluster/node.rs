@@ -12,7 +12,7 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::base::time::{MonoTime, Now};
 
 /// The length of a node ID, in bytes.
-pub const ID_BYTES: usize = 40;
+pub(crate) const ID_BYTES: usize = 40;
 
 /// The name of a node or of a shard: 40 hexadecimal digits in lower case.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,7 +82,7 @@ impl NodeFlags {
     /// A replica.
     pub const REPLICA: NodeFlags = NodeFlags(2);
     /// The node does not answer this node's pings; shown as `fail?`.
-    pub const PFAIL: NodeFlags = NodeFlags(4);
+    pub(crate) const PFAIL: NodeFlags = NodeFlags(4);
     /// A majority of the masters considers the node failed; shown as `fail`.
     pub const FAIL: NodeFlags = NodeFlags(8);
     /// This node itself.
@@ -94,20 +94,20 @@ impl NodeFlags {
     /// The peer is sent MEET, so that it adds this node to its cluster.
     pub const MEET: NodeFlags = NodeFlags(128);
     /// A master that has had replicas or has joined a cluster with some, and receives a spare one if it has none.
-    pub const MIGRATE_TO: NodeFlags = NodeFlags(256);
+    pub(crate) const MIGRATE_TO: NodeFlags = NodeFlags(256);
     /// The node never starts an automatic failover.
-    pub const NOFAILOVER: NodeFlags = NodeFlags(512);
+    pub(crate) const NOFAILOVER: NodeFlags = NodeFlags(512);
     /// The node understands ping extensions.
     pub const EXTENSIONS: NodeFlags = NodeFlags(1024);
     /// The node accepts Pub/Sub messages with the light header.
-    pub const LIGHT_PUBLISH: NodeFlags = NodeFlags(2048);
+    pub(crate) const LIGHT_PUBLISH: NodeFlags = NodeFlags(2048);
     /// The node accepts module messages with the light header.
-    pub const LIGHT_MODULE: NodeFlags = NodeFlags(4096);
+    pub(crate) const LIGHT_MODULE: NodeFlags = NodeFlags(4096);
     /// A replica that knows that its master has failed.
-    pub const MY_MASTER_FAILED: NodeFlags = NodeFlags(8192);
+    pub(crate) const MY_MASTER_FAILED: NodeFlags = NodeFlags(8192);
 
     /// The flags that a node advertises in its headers, besides its role.
-    pub const TOLD: NodeFlags = NodeFlags(512 | 1024 | 2048 | 4096 | 8192);
+    pub(crate) const TOLD: NodeFlags = NodeFlags(512 | 1024 | 2048 | 4096 | 8192);
 
     /// The union of both sets of flags.
     #[must_use]
@@ -134,7 +134,7 @@ impl NodeFlags {
 }
 
 /// Flags by their names in nodes.conf and CLUSTER NODES, in the order in which they are written.
-pub const FLAG_NAMES: [(NodeFlags, &str); 8] = [
+pub(crate) const FLAG_NAMES: [(NodeFlags, &str); 8] = [
     (NodeFlags::MYSELF, "myself"),
     (NodeFlags::MASTER, "master"),
     (NodeFlags::REPLICA, "slave"),
@@ -357,7 +357,7 @@ impl Node {
     }
 
     /// Whether the node uses Valkey's bus protocol. Only Valkey accepts light headers.
-    pub fn speaks_valkey(&self) -> bool {
+    pub(crate) fn speaks_valkey(&self) -> bool {
         self.flags.has(NodeFlags::LIGHT_PUBLISH.or(NodeFlags::LIGHT_MODULE))
     }
 
@@ -418,7 +418,7 @@ impl Nodes {
     }
 
     /// Mutable access to this node's own entry.
-    pub fn myself_mut(&mut self) -> &mut Node {
+    pub(crate) fn myself_mut(&mut self) -> &mut Node {
         self.by_key.get_mut(&MYSELF).expect("this node is never removed")
     }
 
@@ -443,7 +443,7 @@ impl Nodes {
     }
 
     /// Iterates mutably over all nodes except this one.
-    pub fn others_mut(&mut self) -> impl Iterator<Item = (NodeKey, &mut Node)> {
+    pub(crate) fn others_mut(&mut self) -> impl Iterator<Item = (NodeKey, &mut Node)> {
         self.by_key.iter_mut().filter(|(key, _)| **key != MYSELF).map(|(key, node)| (*key, node))
     }
 
@@ -530,7 +530,7 @@ impl Nodes {
     }
 
     /// Unassigns all slots of a node.
-    pub fn disown(&mut self, key: NodeKey) {
+    pub(crate) fn disown(&mut self, key: NodeKey) {
         let slots = self.get(key).map(|node| node.slots.clone()).unwrap_or_default();
         for slot in slots.iter() {
             self.assign(slot, None);

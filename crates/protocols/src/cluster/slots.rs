@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use crate::base::slot::{SLOTS, Slot};
 
 /// The size of the slot bitmap, in bytes.
-pub const SLOT_SET_BYTES: usize = SLOTS / 8;
+pub(crate) const SLOT_SET_BYTES: usize = SLOTS / 8;
 
 /// A set of slots. Slot `n` is bit `n % 8`, counted from the lowest, of byte `n / 8`, as on the bus.
 #[derive(Clone, PartialEq, Eq)]

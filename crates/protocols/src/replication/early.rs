@@ -54,13 +54,13 @@ impl Early {
     }
 
     /// Expects two replies before the stream. `second_request` is sent after the first reply.
-    pub fn expect_replies(&mut self, second_request: Vec<u8>) {
+    pub(crate) fn expect_replies(&mut self, second_request: Vec<u8>) {
         self.lines_left = 2;
         self.second_request = second_request;
     }
 
     /// Returns `second_request` once, after the first reply has arrived.
-    pub fn poll_request(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn poll_request(&mut self) -> Option<Vec<u8>> {
         let is_due = self.lines_left == 1 && !self.second_request.is_empty();
         if is_due { Some(std::mem::take(&mut self.second_request)) } else { None }
     }

@@ -43,7 +43,7 @@ use retention::Places;
 use temp_file::DiskQueue;
 
 /// The null replication ID.
-pub const NO_REPLID: &str = "0000000000000000000000000000000000000000";
+pub(crate) const NO_REPLID: &str = "0000000000000000000000000000000000000000";
 
 /// The maximum length of `former_replids`.
 const FORMER_REPLIDS_MAX: usize = 64;

@@ -379,7 +379,7 @@ impl Replica {
 
     /// The offset from which the log must be retained for this replica. `asks` is whether this server regularly
     /// requests acknowledgements, as in `window_end`. None if this connection does not read the stream.
-    pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
+    pub(crate) fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
             // Without a send window, nothing bounds the unacknowledged bytes, so only the latest of them are retained.
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {

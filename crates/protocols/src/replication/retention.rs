@@ -64,7 +64,7 @@ impl Places {
     }
 
     /// The lowest retained offset.
-    pub fn first_offset(&self) -> Option<ReplOffset> {
+    pub(crate) fn first_offset(&self) -> Option<ReplOffset> {
         self.0.iter().map(|place| place.offset).min()
     }
 }

@@ -21,21 +21,21 @@ use crate::tls::stream::TlsStream;
 const HEAD_BYTES: usize = 512;
 
 /// A socket of any kind.
-pub enum Socket {
+pub(crate) enum Socket {
     Tcp(TcpStream),
     Tls(Box<TlsStream>),
     Unix(UnixStream),
 }
 
 /// The peer of a completed TLS handshake.
-pub struct Peer {
+pub(crate) struct Peer {
     pub(crate) is_local: bool,
     pub(crate) certificate: Option<Vec<u8>>,
 }
 
 /// The state of a socket after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadEnd {
+pub(crate) enum ReadEnd {
     /// The socket must be read again without waiting for a new event.
     More,
     Drained,
@@ -45,7 +45,7 @@ pub enum ReadEnd {
 
 impl Socket {
     #[inline]
-    pub fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => stream.read(buf),
             Socket::Tls(stream) => stream.read(buf),
@@ -54,7 +54,7 @@ impl Socket {
     }
 
     #[inline]
-    pub fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self, slices) {
             (Socket::Tcp(stream), [one]) => stream.write(one),
             // sendmsg is used because it skips the kernel's file layer, which writev goes through.
@@ -79,7 +79,7 @@ impl Socket {
         }
     }
 
-    pub fn source(&mut self) -> &mut dyn Source {
+    pub(crate) fn source(&mut self) -> &mut dyn Source {
         match self {
             Socket::Tcp(stream) => stream,
             Socket::Tls(stream) => stream.stream(),
@@ -91,13 +91,13 @@ impl Socket {
     /// does not: such a read has drained it, and new bytes trigger a new event (epoll(7)). A TLS socket may, because it
     /// delivers whole records, whose sizes are unrelated to the buffer's.
     #[inline]
-    pub fn may_hold_more(&self) -> bool {
+    pub(crate) fn may_hold_more(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.may_hold_more())
     }
 
     /// After a partial write, whether the socket itself was full.
     #[inline]
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         match self {
             Socket::Tls(stream) => stream.is_blocked(),
             _ => true,
@@ -106,7 +106,7 @@ impl Socket {
 
     /// Whether the TLS handshake is incomplete, so that no requests can arrive yet.
     #[inline]
-    pub fn is_handshaking(&self) -> bool {
+    pub(crate) fn is_handshaking(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.is_handshaking())
     }
 
@@ -115,7 +115,7 @@ impl Socket {
     }
 
     /// Continues the TLS handshake; `WouldBlock` until it is complete.
-    pub fn handshake(&mut self) -> io::Result<Peer> {
+    pub(crate) fn handshake(&mut self) -> io::Result<Peer> {
         let Socket::Tls(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
         stream.handshake()?;
         // If the peer's address is unknown, the connection is closed already.
@@ -125,13 +125,13 @@ impl Socket {
 
     /// Does the TLS session have bytes of its own to send, besides the client's output?
     #[inline]
-    pub fn wants_write(&self) -> bool {
+    pub(crate) fn wants_write(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.wants_write())
     }
 
     /// Sends the encrypted bytes that the TLS session has buffered. Does nothing on other sockets.
     #[inline]
-    pub fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         match self {
             Socket::Tls(stream) => stream.flush(),
             _ => Ok(()),
@@ -157,12 +157,12 @@ impl Socket {
 
     /// After a read of zero bytes, whether the peer closed the connection cleanly. Reads also return zero after a reset
     /// whose error another call has consumed; that case is recognized because a reset socket has no peer address.
-    pub fn is_clean_eof(&mut self) -> bool {
+    pub(crate) fn is_clean_eof(&mut self) -> bool {
         self.tcp().is_some_and(|stream| stream.peer_addr().is_ok())
     }
 
     /// Ends the TLS session before the socket is closed.
-    pub fn send_close_notify(&mut self) {
+    pub(crate) fn send_close_notify(&mut self) {
         if let Socket::Tls(stream) = self {
             stream.say_goodbye();
         }
@@ -170,7 +170,7 @@ impl Socket {
 }
 
 /// A client connection in the event loop. It has the same index as its client in the node.
-pub struct Connection {
+pub(crate) struct Connection {
     pub(crate) socket: Socket,
     pub(crate) client: ClientId,
     /// Whether the socket is registered for writability events.
@@ -200,7 +200,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(socket: Socket, client: ClientId) -> Connection {
+    pub(crate) fn new(socket: Socket, client: ClientId) -> Connection {
         Connection {
             socket,
             client,
@@ -229,7 +229,7 @@ impl Connection {
     /// Reads into the batch's buffer, and returns the number of bytes. A known EOF is reported with the last bytes, so
     /// that the requests of a disconnected client are recognized as such.
     #[inline]
-    pub fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
+    pub(crate) fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
         if self.sent_long_argument {
             return self.read_head(batch);
         }
@@ -258,7 +258,7 @@ impl Connection {
     }
 
     /// Reads once, directly into a long argument.
-    pub fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
+    pub(crate) fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
         self.sent_long_argument = argument.len() + argument.missing() > READ_BYTES_MAX;
         let mut offered = 0;
         let descriptor = match &mut self.socket {
@@ -298,7 +298,7 @@ impl Connection {
         !std::mem::replace(&mut self.is_broken, true)
     }
 
-    pub fn set_reset_on_close(&mut self, resets: bool) {
+    pub(crate) fn set_reset_on_close(&mut self, resets: bool) {
         if std::mem::replace(&mut self.resets_on_close, resets) != resets
             && let Some(stream) = self.socket.tcp()
         {
@@ -308,14 +308,14 @@ impl Connection {
     }
 
     /// Closes the TLS session, unless the peer must not see a clean shutdown.
-    pub fn send_close_notify(&mut self) {
+    pub(crate) fn send_close_notify(&mut self) {
         if !self.resets_on_close {
             self.socket.send_close_notify();
         }
     }
 
     /// Registers or deregisters interest in the socket's writability.
-    pub fn watch_write(&mut self, registry: &Registry, token: Token, on: bool) -> io::Result<()> {
+    pub(crate) fn watch_write(&mut self, registry: &Registry, token: Token, on: bool) -> io::Result<()> {
         if self.wants_write == on {
             return Ok(());
         }

@@ -18,7 +18,7 @@ use crate::sys;
 
 /// The protocol of a listener's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Tcp,
     Tls,
     Unix,
@@ -27,7 +27,7 @@ pub enum Kind {
 }
 
 /// A listening socket.
-pub enum Listener {
+pub(crate) enum Listener {
     Tcp(TcpListener),
     Tls(TcpListener),
     Unix(UnixListener, String),
@@ -36,7 +36,7 @@ pub enum Listener {
 }
 
 /// An accepted connection.
-pub enum Stream {
+pub(crate) enum Stream {
     Tcp(TcpStream, SocketAddr),
     Tls(TcpStream, SocketAddr),
     Unix(UnixStream, String),
@@ -46,14 +46,14 @@ pub enum Stream {
 
 impl Kind {
     /// The regular port and the proxy port for `Tcp` or `Tls`.
-    pub fn ports(self, config: &Config) -> [u16; 2] {
+    pub(crate) fn ports(self, config: &Config) -> [u16; 2] {
         if self == Kind::Tls { [config.tls_port, config.tls_proxy_port] } else { [config.port, config.proxy_port] }
     }
 }
 
 impl Listener {
     /// Accepts the next waiting connection.
-    pub fn accept(&self) -> io::Result<Stream> {
+    pub(crate) fn accept(&self) -> io::Result<Stream> {
         match self {
             Listener::Tcp(listener) => listener.accept().map(|(stream, addr)| Stream::Tcp(stream, addr)),
             Listener::Tls(listener) => listener.accept().map(|(stream, addr)| Stream::Tls(stream, addr)),
@@ -62,7 +62,7 @@ impl Listener {
         }
     }
 
-    pub fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         match self {
             Listener::Tcp(_) => Kind::Tcp,
             Listener::Tls(_) => Kind::Tls,
@@ -72,7 +72,7 @@ impl Listener {
     }
 
     /// The listener's port; zero for a Unix socket.
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         match self {
             Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Bus(listener) => {
                 listener.local_addr().map_or(0, |addr| addr.port())
@@ -82,13 +82,13 @@ impl Listener {
     }
 
     /// Whether this is a listener of the cluster bus that other machines may reach.
-    pub fn is_reachable_bus(&self) -> bool {
+    pub(crate) fn is_reachable_bus(&self) -> bool {
         let Listener::Bus(listener) = self else { return false };
         listener.local_addr().is_ok_and(|address| !address.ip().is_loopback())
     }
 
     /// The socket, for the poll.
-    pub fn source(&mut self) -> &mut dyn Source {
+    pub(crate) fn source(&mut self) -> &mut dyn Source {
         match self {
             Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Bus(listener) => listener,
             Listener::Unix(listener, _) => listener,
@@ -97,7 +97,7 @@ impl Listener {
 }
 
 /// Listens on the port of this kind at every address of `bind`, or on the Unix socket.
-pub fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
+pub(crate) fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
     match kind {
         Kind::Tcp => listen_on_ports(config, &kind.ports(config), Listener::Tcp),
         Kind::Tls => listen_on_ports(config, &kind.ports(config), Listener::Tls),
@@ -189,7 +189,7 @@ fn listen_on(name: &str, port: u16, config: &Config) -> io::Result<TcpListener> 
 
 /// Sets `TCP_NODELAY` and `tcp-keepalive` on a client's socket, or on a listener whose connections inherit them, which
 /// saves five system calls per connection. A connection still works if this fails.
-pub fn set_client_options(socket: &Socket, config: &Config) {
+pub(crate) fn set_client_options(socket: &Socket, config: &Config) {
     let _ = socket.set_tcp_nodelay(true);
     let time = Duration::from_secs(config.tcp_keepalive as u64);
     let probes = TcpKeepalive::new().with_time(time).with_interval((time / 3).max(Duration::from_secs(1)));
@@ -210,7 +210,7 @@ fn mark(socket: &Socket, id: u32) {
 
 /// Warns if connections to other servers cannot start from `bind-source-addr`. Like Redis, the server accepts the value
 /// nevertheless. A host name is not looked up, because that could take long.
-pub fn warn_of_source_address(config: &Config) {
+pub(crate) fn warn_of_source_address(config: &Config) {
     let text = config.bind_source_addr.display();
     let is_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     let is_usable = match text.parse::<IpAddr>() {

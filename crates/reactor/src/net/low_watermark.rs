@@ -21,7 +21,7 @@ const LIFETIME_US: u64 = 100_000;
 
 /// The low watermark of one connection.
 #[derive(Default)]
-pub struct Watermark {
+pub(crate) struct Watermark {
     is_set: bool,
     /// Whether the watermark has expired. The rest of the current argument is then read as it arrives.
     has_expired: bool,

@@ -55,7 +55,7 @@ pub(crate) fn common_name(certificate: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The URIs among the alternative names of the subject.
-pub fn uris(certificate: &[u8]) -> Vec<Vec<u8>> {
+pub(crate) fn uris(certificate: &[u8]) -> Vec<Vec<u8>> {
     let uri = |name| match name {
         GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_bytes().to_vec()),
         _ => None,
@@ -83,7 +83,7 @@ pub(super) fn public_key(certificate: &[u8]) -> Option<SubjectPublicKeyInfoDer<'
 }
 
 /// The serial number, in hexadecimal digits.
-pub fn serial(certificate: &[u8]) -> Option<String> {
+pub(crate) fn serial(certificate: &[u8]) -> Option<String> {
     let serial = parse(certificate)?.serial.value();
     // A number whose first bit is set is stored with a zero byte in front.
     let digits = serial.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(serial);

@@ -96,7 +96,7 @@ impl TlsStream {
     }
 
     /// Has the first message of the handshake been processed?
-    pub fn has_answered_hello(&self) -> bool {
+    pub(crate) fn has_answered_hello(&self) -> bool {
         self.session.protocol_version().is_some()
     }
 
@@ -106,7 +106,7 @@ impl TlsStream {
     }
 
     /// Whether another read may return more data immediately, although the last read did not fill its buffer.
-    pub fn may_hold_more(&self) -> bool {
+    pub(crate) fn may_hold_more(&self) -> bool {
         !self.is_drained
     }
 
@@ -253,7 +253,7 @@ impl TlsStream {
     }
 
     /// Sends a TLS close notification to the peer. Failures are ignored, because the connection closes anyway.
-    pub fn say_goodbye(&mut self) {
+    pub(crate) fn say_goodbye(&mut self) {
         if self.is_foreign || !self.has_answered_hello() {
             return;
         }

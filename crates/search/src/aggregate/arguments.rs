@@ -17,7 +17,7 @@ const KEYWORD_BYTES_MAX: usize = 32;
 
 /// The arguments after the query text.
 #[derive(Default)]
-pub struct Arguments<'a> {
+pub(crate) struct Arguments<'a> {
     pub options: QueryOptions,
     pub cursor: Option<CursorOptions>,
     pub adds_scores: bool,
@@ -31,7 +31,7 @@ pub struct Arguments<'a> {
 }
 
 /// One pipeline step as written in the request, before its names are resolved.
-pub enum Clause<'a> {
+pub(crate) enum Clause<'a> {
     Load {
         path: &'a [u8],
         name: &'a [u8],
@@ -51,7 +51,7 @@ pub enum Clause<'a> {
 }
 
 #[derive(Default)]
-pub struct Arrangement<'a> {
+pub(crate) struct Arrangement<'a> {
     /// The properties of SORTBY, each paired with true if its order is descending.
     pub keys: Option<Vec<(&'a [u8], bool)>>,
     pub offset: usize,
@@ -59,7 +59,7 @@ pub struct Arrangement<'a> {
 }
 
 /// A REDUCE clause.
-pub struct Reduction<'a> {
+pub(crate) struct Reduction<'a> {
     pub operation: Operation,
     pub property: Option<&'a [u8]>,
     /// The property that orders FIRST_VALUE, paired with true if the order is descending.
@@ -76,7 +76,7 @@ type Args<'a> = &'a [&'a [u8]];
 
 impl<'a> Arguments<'a> {
     /// Parses all arguments but the first, which is the query text.
-    pub fn parse(self, argv: &'a [&'a [u8]]) -> Result<Arguments<'a>, CommandError> {
+    pub(crate) fn parse(self, argv: &'a [&'a [u8]]) -> Result<Arguments<'a>, CommandError> {
         let mut parsed = self;
         let mut args = argv.get(1..).unwrap_or_default();
         while let Some(&word) = args.first() {

@@ -16,7 +16,7 @@ use crate::{Budget, Progress};
 const HEAP_NS: usize = 150;
 
 /// A step that keeps a range of the rows.
-pub struct Arrange {
+pub(crate) struct Arrange {
     /// The sort keys, or None if the rows keep their order.
     pub keys: Option<Vec<SortKey>>,
     pub offset: usize,
@@ -26,14 +26,14 @@ pub struct Arrange {
 }
 
 #[derive(Clone, Copy)]
-pub struct SortKey {
+pub(crate) struct SortKey {
     pub slot: usize,
     pub is_descending: bool,
 }
 
 /// Keeps the rows that sort first, up to a capacity.
 #[derive(Default)]
-pub struct Sorter {
+pub(crate) struct Sorter {
     /// A max-heap: the row that sorts last is on top.
     heap: BinaryHeap<Entry>,
     /// The rows that `sort` has taken from the heap, in reverse sort order.
@@ -44,14 +44,14 @@ pub struct Sorter {
 }
 
 /// A sort key that ends with the row's identifier, followed by the row.
-pub struct Entry {
+pub(crate) struct Entry {
     bytes: Box<[u8]>,
     key_len: usize,
 }
 
 impl Arrange {
     /// The position after the last row of the range.
-    pub fn end(&self) -> usize {
+    pub(crate) fn end(&self) -> usize {
         self.offset.saturating_add(self.count)
     }
 }
@@ -59,7 +59,7 @@ impl Arrange {
 impl Sorter {
     /// Whether a row may be among the first `capacity` rows in sort order. Reads only the row's slots that `keys`
     /// refers to.
-    pub fn offer(
+    pub(crate) fn offer(
         &mut self,
         keys: &[SortKey],
         capacity: usize,
@@ -76,7 +76,7 @@ impl Sorter {
 
     /// Adds `row`, which must be the row that was last passed to `offer`. Drops the row that sorts last if there are
     /// then more than `capacity` rows.
-    pub fn insert(&mut self, capacity: usize, row: &[Value], budget: &mut Budget) -> Result<(), CommandError> {
+    pub(crate) fn insert(&mut self, capacity: usize, row: &[Value], budget: &mut Budget) -> Result<(), CommandError> {
         row[ID_SLOT].encode(&mut self.buffer)?;
         let key_len = self.buffer.len();
         row.iter().try_for_each(|value| value.encode(&mut self.buffer))?;
@@ -92,12 +92,12 @@ impl Sorter {
     }
 
     /// Takes the last row in sort order.
-    pub fn take_last(&mut self) -> Option<Entry> {
+    pub(crate) fn take_last(&mut self) -> Option<Entry> {
         self.heap.pop().inspect(|entry| self.bytes -= entry.size())
     }
 
     /// Sorts the kept rows for `take_first`.
-    pub fn sort(&mut self, budget: &mut Budget) -> Progress {
+    pub(crate) fn sort(&mut self, budget: &mut Budget) -> Progress {
         while let Some(entry) = self.heap.pop() {
             self.sorted.push(entry);
             budget.spend(HEAP_NS);
@@ -109,18 +109,18 @@ impl Sorter {
     }
 
     /// Takes the first row in sort order, once `sort` is done.
-    pub fn take_first(&mut self) -> Option<Entry> {
+    pub(crate) fn take_first(&mut self) -> Option<Entry> {
         self.sorted.pop().inspect(|entry| self.bytes -= entry.size())
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 }
 
 impl Entry {
     /// The encoded row.
-    pub fn row(&self) -> &[u8] {
+    pub(crate) fn row(&self) -> &[u8] {
         &self.bytes[self.key_len..]
     }
 

@@ -16,7 +16,7 @@ const GROUP_BYTES: usize = 80;
 const GROUP_NS: usize = 80;
 
 /// A GROUPBY step. Its rows hold the identifier, the properties, the reducers' results, and slots for later steps.
-pub struct Group {
+pub(crate) struct Group {
     /// The slots of the properties in the input rows.
     pub keys: Vec<usize>,
     pub reducers: Vec<Reducer>,
@@ -26,7 +26,7 @@ pub struct Group {
 
 /// The groups of one step.
 #[derive(Default)]
-pub struct Grouper {
+pub(crate) struct Grouper {
     groups: BTreeMap<Box<[u8]>, Box<[State]>>,
     bytes: usize,
     key: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Grouper {
 impl Grouper {
     /// Adds a row to its group. If the row's GROUPBY properties are lists, the row joins the group of each combination
     /// of their values.
-    pub fn add(&mut self, group: &Group, row: &[Value], work: &mut Work) -> Result<(), CommandError> {
+    pub(crate) fn add(&mut self, group: &Group, row: &[Value], work: &mut Work) -> Result<(), CommandError> {
         let choices = |slot: &usize| match &row[*slot] {
             Value::List(values) if values.is_empty() => &[Value::Null],
             Value::List(values) => &values[..],
@@ -59,7 +59,7 @@ impl Grouper {
     }
 
     /// Adds a record that another grouper's `take_record` wrote.
-    pub fn merge(&mut self, group: &Group, record: &[u8], budget: &mut Budget) -> Result<(), CommandError> {
+    pub(crate) fn merge(&mut self, group: &Group, record: &[u8], budget: &mut Budget) -> Result<(), CommandError> {
         let mut reader = Reader(record);
         self.key.clear();
         self.key.extend_from_slice(reader.sized()?);
@@ -70,7 +70,7 @@ impl Grouper {
 
     /// Moves the first group, or a bounded part of its reducer states, into `record`. Returns false if no group
     /// remains.
-    pub fn take_record(&mut self, record: &mut Vec<u8>, budget: &mut Budget) -> bool {
+    pub(crate) fn take_record(&mut self, record: &mut Vec<u8>, budget: &mut Budget) -> bool {
         let Some(mut first) = self.groups.first_entry() else { return false };
         write_sized(first.key(), record);
         let mut has_more = false;
@@ -85,7 +85,7 @@ impl Grouper {
     }
 
     /// Takes the output row of the first group. None if no group remains or the budget is spent first.
-    pub fn take_row(&mut self, group: &Group, budget: &mut Budget) -> Result<Option<Vec<Value>>, CommandError> {
+    pub(crate) fn take_row(&mut self, group: &Group, budget: &mut Budget) -> Result<Option<Vec<Value>>, CommandError> {
         let Some(mut first) = self.groups.first_entry() else { return Ok(None) };
         if self.row.is_empty() {
             Reader(first.key()).row(group.keys.len(), &mut self.row)?;
@@ -102,12 +102,12 @@ impl Grouper {
         Ok(Some(std::mem::take(&mut self.row)))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
     /// The estimated memory. It does not shrink until the last group is taken.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         if self.is_empty() { 0 } else { self.bytes }
     }
 

@@ -33,24 +33,24 @@ pub use records::Partial;
 
 /// The maximum number of rows of a reply without a cursor, of a sort, and of a GROUPBY; also the maximum number of
 /// values of a TOLIST.
-pub const ROWS_MAX: usize = 1_000_000;
+pub(crate) const ROWS_MAX: usize = 1_000_000;
 /// The maximum number of bytes that a result, a sort or a GROUPBY may hold.
 pub const BYTES_MAX: usize = 256 << 20;
 /// The maximum number of bytes of one row.
-pub const ROW_BYTES_MAX: usize = 64 << 20;
+pub(crate) const ROW_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of bytes that functions, comparisons and grouping may read or produce for one row.
-pub const ROW_WORK_MAX: usize = 16 << 20;
+pub(crate) const ROW_WORK_MAX: usize = 16 << 20;
 /// The maximum number of steps of a pipeline. The next constant is the maximum number of GROUPBY steps among them.
 pub const STEPS_MAX: usize = 256;
-pub const GROUPINGS_MAX: usize = 16;
+pub(crate) const GROUPINGS_MAX: usize = 16;
 /// The maximum number of properties of a row, and the maximum number of arguments of a step.
-pub const PROPERTIES_MAX: usize = 1024;
+pub(crate) const PROPERTIES_MAX: usize = 1024;
 /// The maximum number of bytes of all expressions of a request.
-pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
+pub(crate) const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 /// The deepest nesting in an expression.
-pub const EXPRESSION_DEPTH_MAX: usize = 64;
+pub(crate) const EXPRESSION_DEPTH_MAX: usize = 64;
 /// The maximum number of values of a RANDOM_SAMPLE.
-pub const SAMPLE_LEN_MAX: usize = 1000;
+pub(crate) const SAMPLE_LEN_MAX: usize = 1000;
 
 /// A parsed FT.AGGREGATE command.
 pub struct Request {

@@ -16,13 +16,13 @@ use crate::results::Projection;
 use crate::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 
 /// The slot that identifies a row and breaks ties in sorts: the key of a document, or the properties of a group.
-pub const ID_SLOT: usize = 0;
+pub(crate) const ID_SLOT: usize = 0;
 /// The number of rows that SORTBY keeps if it has neither MAX nor LIMIT.
 pub(super) const SORTED_ROWS_DEFAULT: usize = 10;
 /// From this dialect on, a JSON path yields the array of all its matches.
 const ARRAY_DIALECT: u8 = 3;
 
-pub struct Plan {
+pub(crate) struct Plan {
     pub loads: Vec<Load>,
     /// The number of slots of a document's row.
     pub width: usize,
@@ -35,27 +35,27 @@ pub struct Plan {
     pub counted_step: Option<usize>,
 }
 
-pub enum Step {
+pub(crate) enum Step {
     Apply { expression: Expression, slot: usize },
     Filter(Expression),
     Arrange(Arrange),
     Group(Group),
 }
 
-pub struct Column {
+pub(crate) struct Column {
     pub name: Vec<u8>,
     pub slot: usize,
 }
 
 /// A slot that is filled from the document.
-pub struct Load {
+pub(crate) struct Load {
     pub slot: usize,
     pub source: Source,
     /// Whether a step reads the slot. Other slots are filled only for rows that pass the shard's steps.
     pub is_read: bool,
 }
 
-pub enum Source {
+pub(crate) enum Source {
     Key,
     /// The document's ID on its shard.
     Id,
@@ -84,14 +84,14 @@ struct Planner<'a> {
 }
 
 impl Plan {
-    pub fn new(schema: &Schema, query: &Query, arguments: &Arguments<'_>) -> Result<Plan, CommandError> {
+    pub(crate) fn new(schema: &Schema, query: &Query, arguments: &Arguments<'_>) -> Result<Plan, CommandError> {
         let mut planner = Planner::new(schema, arguments, &[]);
         planner.add_query(query)?;
         planner.finish()
     }
 
     /// The pipeline of FT.HYBRID, whose input is the fused rows. `aliases` name the slots `hybrid::slot::SCORES`.
-    pub fn of_fusion(
+    pub(crate) fn of_fusion(
         schema: &Schema,
         arguments: &Arguments<'_>,
         aliases: [Option<&[u8]>; 3],
@@ -120,7 +120,7 @@ impl Plan {
     }
 
     /// Turns a plan of `of_fusion` into one that yields the whole rows of the `count` best documents of one search.
-    pub fn into_ranking(mut self, source: Source, key: SortKey, count: usize) -> Plan {
+    pub(crate) fn into_ranking(mut self, source: Source, key: SortKey, count: usize) -> Plan {
         for load in &mut self.loads {
             load.is_read = load.slot == slot::DOC;
         }
@@ -130,13 +130,13 @@ impl Plan {
     }
 
     /// The index of the first step that needs the rows of all shards, or the number of steps if none does.
-    pub fn split(&self) -> usize {
+    pub(crate) fn split(&self) -> usize {
         let is_row_wise = |step: &&Step| matches!(step, Step::Apply { .. } | Step::Filter(_));
         self.steps.iter().take_while(is_row_wise).count()
     }
 
     /// The number of slots of the rows that reach a step.
-    pub fn width_at(&self, index: usize) -> usize {
+    pub(crate) fn width_at(&self, index: usize) -> usize {
         let width = |step: &Step| if let Step::Group(group) = step { Some(group.width) } else { None };
         self.steps[..index].iter().rev().find_map(width).unwrap_or(self.width)
     }
@@ -144,7 +144,7 @@ impl Plan {
 
 impl Step {
     /// Runs the step on a row if it is APPLY or FILTER. Returns false if the row is filtered out.
-    pub fn evaluate(&self, row: &mut [Value], work: &mut Work) -> Result<bool, CommandError> {
+    pub(crate) fn evaluate(&self, row: &mut [Value], work: &mut Work) -> Result<bool, CommandError> {
         match self {
             Step::Apply { expression, slot } => row[*slot] = expression.evaluate(row, work)?,
             Step::Filter(expression) => return Ok(expression.evaluate(row, work)?.is_true()),

@@ -26,11 +26,11 @@ pub struct Partial {
 
 /// Complete records, each prefixed with its length.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Chunk(pub Vec<u8>);
+pub(crate) struct Chunk(pub Vec<u8>);
 
 /// A queue of byte strings.
 #[derive(Default)]
-pub struct Records {
+pub(crate) struct Records {
     chunks: VecDeque<Chunk>,
     /// The offset of the next record in the first chunk.
     offset: usize,
@@ -56,13 +56,13 @@ impl Partial {
 
 impl Records {
     /// The records of all partial results, in order.
-    pub fn of(partials: Vec<Partial>) -> Result<Records, CommandError> {
+    pub(crate) fn of(partials: Vec<Partial>) -> Result<Records, CommandError> {
         let bytes = partials.iter().map(Partial::memory_bytes).sum();
         check_bytes(bytes)?;
         Ok(Records { chunks: partials.into_iter().flat_map(|partial| partial.chunks).collect(), offset: 0, bytes })
     }
 
-    pub fn push(&mut self, record: &[u8]) -> Result<(), CommandError> {
+    pub(crate) fn push(&mut self, record: &[u8]) -> Result<(), CommandError> {
         self.bytes += size_of::<u32>() + record.len();
         check_bytes(self.bytes)?;
         let mut chunk = self.chunks.pop_back_if(|chunk| chunk.0.len() < CHUNK_BYTES).unwrap_or_default();
@@ -75,7 +75,7 @@ impl Records {
     }
 
     /// Takes the first record. Fails only for the records of a malformed partial result.
-    pub fn pop(&mut self) -> Result<Option<&[u8]>, CommandError> {
+    pub(crate) fn pop(&mut self) -> Result<Option<&[u8]>, CommandError> {
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.0.len() == self.offset) {
             self.bytes -= chunk.0.len();
             self.offset = 0;
@@ -86,18 +86,18 @@ impl Records {
         Ok(Some(record))
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
     /// The chunks of a queue from which no record was taken.
-    pub fn into_chunks(self) -> Vec<Chunk> {
+    pub(crate) fn into_chunks(self) -> Vec<Chunk> {
         self.chunks.into()
     }
 }
 
 /// Fails if a result or a step holds too many bytes.
-pub fn check_bytes(bytes: usize) -> Result<(), CommandError> {
+pub(crate) fn check_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, BYTES_MAX, "bytes in an aggregation")
 }
 

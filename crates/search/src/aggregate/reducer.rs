@@ -29,7 +29,7 @@ const ITEM_NS: usize = 100;
 
 /// The function of a reducer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Operation {
+pub(crate) enum Operation {
     Count,
     Sum,
     Avg,
@@ -45,7 +45,7 @@ pub enum Operation {
     Collect { offset: usize, count: usize },
 }
 
-pub struct Reducer {
+pub(crate) struct Reducer {
     pub operation: Operation,
     /// The row slot of the property that is reduced.
     pub slot: usize,
@@ -58,7 +58,7 @@ pub struct Reducer {
 }
 
 /// The state of one reducer for one group.
-pub enum State {
+pub(crate) enum State {
     Numbers(Numbers),
     Items(Box<Items>),
     /// The state of FIRST_VALUE: the smallest sort key so far, prefixed with its length, followed by that row's encoded
@@ -68,7 +68,7 @@ pub enum State {
 
 /// The state of a numeric reducer: a count and up to two numbers.
 #[derive(Clone, Copy, Default)]
-pub struct Numbers {
+pub(crate) struct Numbers {
     count: u64,
     /// The sum, the minimum or maximum, or for STDDEV the mean.
     value: f64,
@@ -79,7 +79,7 @@ pub struct Numbers {
 /// A multiset of byte strings. Depending on the reducer, they are hashes of values, numbers, values, or values prefixed
 /// with the hash of their row. An item of COLLECT is a sort key, an entry, and the length of the key.
 #[derive(Default)]
-pub struct Items {
+pub(crate) struct Items {
     counts: BTreeMap<SmallVec<[u8; 16]>, u64>,
     bytes: usize,
     /// The sum of all counts that were added.
@@ -91,7 +91,7 @@ pub struct Items {
 
 impl Reducer {
     /// The state of a group without rows.
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         use Operation::*;
         match self.operation {
             Count | Sum | Avg | Min | Max | Stddev => State::Numbers(Numbers::default()),
@@ -103,7 +103,7 @@ impl Reducer {
     }
 
     /// Adds a row to a state. `buffer` is scratch space.
-    pub fn add(
+    pub(crate) fn add(
         &self,
         state: &mut State,
         row: &[Value],
@@ -146,7 +146,12 @@ impl Reducer {
     }
 
     /// Merges a record that `State::take_part` wrote into a state.
-    pub fn merge(&self, state: &mut State, part: &mut Reader<'_>, budget: &mut Budget) -> Result<(), CommandError> {
+    pub(crate) fn merge(
+        &self,
+        state: &mut State,
+        part: &mut Reader<'_>,
+        budget: &mut Budget,
+    ) -> Result<(), CommandError> {
         match state {
             State::Numbers(numbers) => {
                 let count = u64::from_le_bytes(part.array()?);
@@ -171,7 +176,7 @@ impl Reducer {
     }
 
     /// Consumes a state and returns its result, or None if the budget is spent first.
-    pub fn finish(&self, state: &mut State, budget: &mut Budget) -> Result<Option<Value>, CommandError> {
+    pub(crate) fn finish(&self, state: &mut State, budget: &mut Budget) -> Result<Option<Value>, CommandError> {
         match state {
             State::Numbers(numbers) => Ok(Some(Value::Number(numbers.result(self.operation)))),
             State::Items(items) => items.finish(self.operation, budget),
@@ -227,7 +232,7 @@ impl Reducer {
 
 impl State {
     /// Moves a bounded part of the state into a record for `Reducer::merge`. Returns true if more of the state remains.
-    pub fn take_part(&mut self, out: &mut Vec<u8>, budget: &mut Budget) -> bool {
+    pub(crate) fn take_part(&mut self, out: &mut Vec<u8>, budget: &mut Budget) -> bool {
         match self {
             State::Numbers(numbers) => {
                 let Numbers { count, value, rest } = std::mem::take(numbers);
@@ -251,7 +256,7 @@ impl State {
     }
 
     /// The estimated memory of a state to which rows are still being added.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<State>()
             + match self {
                 State::Numbers(_) => 0,

@@ -34,7 +34,7 @@ const SIGN: u64 = 1 << 63;
 
 /// The value of a property.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Value {
+pub(crate) enum Value {
     /// The row lacks the property, which a reply then omits.
     #[default]
     Missing,
@@ -50,18 +50,18 @@ pub enum Value {
 
 /// The bytes processed for one row so far.
 #[derive(Default)]
-pub struct Work(usize);
+pub(crate) struct Work(usize);
 
 /// Decodes values from bytes that may be malformed.
-pub struct Reader<'a>(pub &'a [u8]);
+pub(crate) struct Reader<'a>(pub &'a [u8]);
 
 impl Value {
-    pub fn text(bytes: &[u8]) -> Value {
+    pub(crate) fn text(bytes: &[u8]) -> Value {
         Value::Text(bytes.into())
     }
 
     /// The value as a number. Text is parsed, and empty text is 0.
-    pub fn as_number(&self) -> Option<f64> {
+    pub(crate) fn as_number(&self) -> Option<f64> {
         match self {
             Value::Number(number) | Value::Formatted(number, _) => Some(*number),
             Value::Text(text) if text.is_empty() => Some(0.0),
@@ -71,7 +71,7 @@ impl Value {
     }
 
     /// The text of a string or number; empty for other values.
-    pub fn to_text(&self) -> Cow<'_, [u8]> {
+    pub(crate) fn to_text(&self) -> Cow<'_, [u8]> {
         match self {
             Value::Text(text) | Value::Formatted(_, text) => Cow::Borrowed(text),
             Value::Number(number) => Cow::Owned(format_number(*number).into_bytes()),
@@ -79,7 +79,7 @@ impl Value {
         }
     }
 
-    pub fn is_true(&self) -> bool {
+    pub(crate) fn is_true(&self) -> bool {
         match self {
             Value::Missing | Value::Null => false,
             Value::Number(number) | Value::Formatted(number, _) => *number != 0.0,
@@ -89,12 +89,12 @@ impl Value {
     }
 
     /// The value, with null in place of a missing one.
-    pub fn or_null(&self) -> &Value {
+    pub(crate) fn or_null(&self) -> &Value {
         if matches!(self, Value::Missing) { &Value::Null } else { self }
     }
 
     /// The approximate size in memory.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         size_of::<Value>()
             + match self {
                 Value::Text(text) | Value::Formatted(_, text) => text.len(),
@@ -104,7 +104,7 @@ impl Value {
     }
 
     /// Appends the value's encoding to an encoded row.
-    pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), CommandError> {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), CommandError> {
         self.encode_nested(0, out)
     }
 
@@ -135,7 +135,7 @@ impl Value {
     }
 
     /// Appends the encoding to a sort key. A missing value sorts last in both directions.
-    pub fn encode_sort_key(&self, is_descending: bool, out: &mut Vec<u8>) -> Result<(), CommandError> {
+    pub(crate) fn encode_sort_key(&self, is_descending: bool, out: &mut Vec<u8>) -> Result<(), CommandError> {
         let start = out.len();
         self.encode(out)?;
         if is_descending && !matches!(self, Value::Missing) {
@@ -146,7 +146,7 @@ impl Value {
         Ok(())
     }
 
-    pub fn write(&self, reply: &mut Reply<'_>) {
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match self {
             Value::Missing | Value::Null => reply.null(),
             Value::List(values) => {
@@ -174,24 +174,24 @@ impl From<bool> for Value {
 
 impl Work {
     /// Accounts for bytes that are about to be read or produced.
-    pub fn charge(&mut self, bytes: usize) -> Result<(), CommandError> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), CommandError> {
         self.0 += bytes;
         check_limit(self.0, ROW_WORK_MAX, "bytes processed for one row")
     }
 
     /// The estimated time of the work, in nanoseconds.
-    pub fn ns(&self) -> usize {
+    pub(crate) fn ns(&self) -> usize {
         self.0
     }
 }
 
 impl<'a> Reader<'a> {
-    pub fn value(&mut self) -> Result<Value, CommandError> {
+    pub(crate) fn value(&mut self) -> Result<Value, CommandError> {
         self.nested_value(0)
     }
 
     /// Decodes the remaining values into `row`, replacing its content. There must be exactly `width` values.
-    pub fn row(mut self, width: usize, row: &mut Vec<Value>) -> Result<(), CommandError> {
+    pub(crate) fn row(mut self, width: usize, row: &mut Vec<Value>) -> Result<(), CommandError> {
         row.clear();
         for _ in 0..width {
             row.push(self.value()?);
@@ -199,14 +199,14 @@ impl<'a> Reader<'a> {
         if self.0.is_empty() { Ok(()) } else { Err(malformed()) }
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
         let (bytes, rest) = self.0.split_first_chunk().ok_or_else(malformed)?;
         self.0 = rest;
         Ok(*bytes)
     }
 
     /// Reads the length-prefixed bytes that `write_sized` wrote.
-    pub fn sized(&mut self) -> Result<&'a [u8], CommandError> {
+    pub(crate) fn sized(&mut self) -> Result<&'a [u8], CommandError> {
         let len = u32::from_le_bytes(self.array()?);
         self.0.split_off(..len as usize).ok_or_else(malformed)
     }
@@ -255,24 +255,24 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends bytes, prefixed with their length.
-pub fn write_sized(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_sized(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
 /// Fails if a row of this size is too large.
-pub fn check_row_bytes(bytes: usize) -> Result<(), CommandError> {
+pub(crate) fn check_row_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, ROW_BYTES_MAX, "bytes in one row")
 }
 
 /// An order-preserving encoding of a number. 0.0 and -0.0 are equal, and NaN is the greatest number.
-pub fn ordered_bytes(number: f64) -> [u8; 8] {
+pub(crate) fn ordered_bytes(number: f64) -> [u8; 8] {
     let bits = if number.is_nan() { !SIGN } else { (number + 0.0).to_bits() };
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
 /// The inverse of `ordered_bytes`.
-pub fn from_ordered_bytes(bytes: [u8; 8]) -> f64 {
+pub(crate) fn from_ordered_bytes(bytes: [u8; 8]) -> f64 {
     let bits = u64::from_be_bytes(bytes);
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits & !SIGN })
 }

@@ -6,7 +6,7 @@ const DENSE_ONE_IN: usize = 4;
 const INLINE_BYTES_MAX: usize = 22;
 
 /// The element type of a column. The sentinel value `VACANT` marks an empty cell.
-pub trait Cell: Clone {
+pub(crate) trait Cell: Clone {
     const VACANT: Self;
 
     fn is_vacant(&self) -> bool;
@@ -18,7 +18,7 @@ pub trait Cell: Clone {
 }
 
 /// An array in which every cell is vacant until it is set. Its memory is proportional to the occupied cells.
-pub struct Column<T> {
+pub(crate) struct Column<T> {
     pages: Vec<Page<T>>,
     vacant: T,
     /// The memory of the pages and of their cells' allocations.
@@ -36,7 +36,7 @@ struct Page<T> {
 
 /// A byte string that needs no allocation if it is short.
 #[derive(Clone)]
-pub enum SmallBytes {
+pub(crate) enum SmallBytes {
     Inline(u8, [u8; INLINE_BYTES_MAX]),
     Heap(Box<[u8]>),
 }
@@ -49,7 +49,7 @@ impl<T: Cell> Default for Column<T> {
 
 impl<T: Cell> Column<T> {
     #[inline]
-    pub fn get(&self, id: u32) -> &T {
+    pub(crate) fn get(&self, id: u32) -> &T {
         let page = self.pages.get(id as usize / PAGE_CELLS);
         let offset = id as usize % PAGE_CELLS;
         page.and_then(|page| page.dense.get(offset).or_else(|| page.sparse_cell(offset))).unwrap_or(&self.vacant)
@@ -57,13 +57,13 @@ impl<T: Cell> Column<T> {
 
     /// The cells from `id` to the end of its page, or None if the page is sparse. Trailing vacant cells may be omitted.
     #[inline]
-    pub fn run(&self, id: u32) -> Option<&[T]> {
+    pub(crate) fn run(&self, id: u32) -> Option<&[T]> {
         let Some(page) = self.pages.get(id as usize / PAGE_CELLS) else { return Some(&[]) };
         page.sparse.is_empty().then(|| page.dense.get(id as usize % PAGE_CELLS..).unwrap_or(&[]))
     }
 
     /// Stores a value and returns the previous one.
-    pub fn replace(&mut self, id: u32, value: T) -> T {
+    pub(crate) fn replace(&mut self, id: u32, value: T) -> T {
         if value.is_vacant() && self.get(id).is_vacant() {
             return value;
         }
@@ -71,12 +71,12 @@ impl<T: Cell> Column<T> {
     }
 
     /// Makes a cell vacant and returns its value.
-    pub fn take(&mut self, id: u32) -> T {
+    pub(crate) fn take(&mut self, id: u32) -> T {
         self.replace(id, T::VACANT)
     }
 
     /// Changes a cell in place.
-    pub fn update<R>(&mut self, id: u32, change: impl FnOnce(&mut T) -> R) -> R {
+    pub(crate) fn update<R>(&mut self, id: u32, change: impl FnOnce(&mut T) -> R) -> R {
         let page_index = id as usize / PAGE_CELLS;
         let offset = id as usize % PAGE_CELLS;
         if page_index >= self.pages.len() {
@@ -102,13 +102,13 @@ impl<T: Cell> Column<T> {
         result
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes + self.pages.capacity() * size_of::<Page<T>>()
     }
 
     /// The cells that are not vacant. Panics unless the counters agree with them.
     #[cfg(test)]
-    pub fn checked_cells(&self) -> Vec<(u32, &T)> {
+    pub(crate) fn checked_cells(&self) -> Vec<(u32, &T)> {
         let mut found = Vec::new();
         let mut bytes = 0;
         for (first, page) in (0..).step_by(PAGE_CELLS).zip(&self.pages) {

@@ -10,9 +10,9 @@ use super::sorted::{KeyedId, Runs, SortedList};
 const INLINE_POSTINGS_MAX: usize = 3;
 
 /// The id of a term in its dictionary. It is reused once the term has been released.
-pub type TermId = u32;
+pub(crate) type TermId = u32;
 
-pub struct Dictionary {
+pub(crate) struct Dictionary {
     terms: Interner,
     /// The terms in lexicographic order, keyed by their first eight bytes.
     order: SortedList<KeyedId>,
@@ -23,7 +23,7 @@ pub struct Dictionary {
 /// The occurrences of a term in one document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C, packed(2))]
-pub struct Posting {
+pub(crate) struct Posting {
     pub doc: DocId,
     /// A bitmask of the TEXT fields that contain the term.
     pub fields: u8,
@@ -34,37 +34,37 @@ pub struct Posting {
 
 /// The postings of a term, in the order of documents. Most terms are rare, and need no allocation.
 #[derive(Clone)]
-pub enum Postings {
+pub(crate) enum Postings {
     Inline(u8, [Posting; INLINE_POSTINGS_MAX]),
     List(Box<SortedList<Posting>>),
 }
 
 impl Dictionary {
-    pub fn new(seed: u64) -> Dictionary {
+    pub(crate) fn new(seed: u64) -> Dictionary {
         let terms = Interner::new(seed);
         Dictionary { terms, order: SortedList::default(), postings: Column::default(), posting_count: 0 }
     }
 
-    pub fn terms(&self) -> &Interner {
+    pub(crate) fn terms(&self) -> &Interner {
         &self.terms
     }
 
-    pub fn posting_count(&self) -> usize {
+    pub(crate) fn posting_count(&self) -> usize {
         self.posting_count
     }
 
     #[inline]
-    pub fn postings(&self, term: TermId) -> &Postings {
+    pub(crate) fn postings(&self, term: TermId) -> &Postings {
         self.postings.get(term)
     }
 
     /// The terms that are not less than `from`, in lexicographic order.
-    pub fn terms_from<'a>(&'a self, from: &[u8]) -> impl Iterator<Item = TermId> + use<'a> {
+    pub(crate) fn terms_from<'a>(&'a self, from: &[u8]) -> impl Iterator<Item = TermId> + use<'a> {
         self.order.runs_from(compare_with(&self.terms, from)).flatten().map(|entry| entry.id)
     }
 
     /// Adds a term if it is absent. Returns its ID, and whether the term is new.
-    pub fn intern(&mut self, bytes: &[u8]) -> (TermId, bool) {
+    pub(crate) fn intern(&mut self, bytes: &[u8]) -> (TermId, bool) {
         let (id, is_new) = self.terms.intern(bytes);
         if is_new {
             self.order.insert(KeyedId { key: sort_key(bytes), id }, compare_with(&self.terms, bytes));
@@ -73,23 +73,23 @@ impl Dictionary {
     }
 
     /// Removes a term that has no postings, and frees its ID.
-    pub fn release(&mut self, term: TermId) {
+    pub(crate) fn release(&mut self, term: TermId) {
         debug_assert!(self.postings(term).is_vacant());
         self.order.remove(compare_with(&self.terms, self.terms.bytes(term)));
         self.terms.remove(term);
     }
 
     /// Inserts or replaces the posting of a document.
-    pub fn insert(&mut self, term: TermId, posting: Posting) {
+    pub(crate) fn insert(&mut self, term: TermId, posting: Posting) {
         self.edit(term, |postings| postings.insert(posting));
     }
 
     /// Removes the posting of a document. Returns true if the term has no postings left.
-    pub fn remove(&mut self, term: TermId, doc: DocId) -> bool {
+    pub(crate) fn remove(&mut self, term: TermId, doc: DocId) -> bool {
         self.edit(term, |postings| postings.remove(doc)) == 0
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.terms.memory_bytes() + self.order.memory_bytes() + self.postings.memory_bytes()
     }
 
@@ -105,7 +105,7 @@ impl Dictionary {
 
     /// All postings, by term and then by document. Panics if an invariant is violated.
     #[cfg(test)]
-    pub fn checked_postings(&self) -> Vec<(TermId, Posting)> {
+    pub(crate) fn checked_postings(&self) -> Vec<(TermId, Posting)> {
         let order = self.order.checked_items();
         assert_eq!(order.len(), self.terms.checked_ids().len());
         assert!(order.is_sorted_by(|left, right| self.terms.bytes(left.id) < self.terms.bytes(right.id)));
@@ -128,7 +128,7 @@ fn compare_with(terms: &Interner, target: &[u8]) -> impl Fn(&KeyedId) -> Orderin
 }
 
 impl Postings {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Postings::Inline(len, _) => usize::from(*len),
             Postings::List(list) => list.len(),
@@ -137,7 +137,7 @@ impl Postings {
 
     /// The postings of the documents whose ID is at least `doc`, as consecutive slices.
     #[inline]
-    pub fn runs_from(&self, doc: DocId) -> Runs<'_, Posting> {
+    pub(crate) fn runs_from(&self, doc: DocId) -> Runs<'_, Posting> {
         match self {
             Postings::Inline(len, items) => {
                 let items = &items[..usize::from(*len)];
@@ -148,7 +148,7 @@ impl Postings {
     }
 
     /// The first posting whose document ID is at least `doc`.
-    pub fn first_from(&self, doc: DocId) -> Option<Posting> {
+    pub(crate) fn first_from(&self, doc: DocId) -> Option<Posting> {
         self.runs_from(doc).next().map(|run| run[0])
     }
 

@@ -20,10 +20,10 @@ const EXPIRING_FIELDS_MAX: usize = 128;
 /// An error message quotes at most this many bytes of a value.
 const QUOTED_BYTES_MAX: usize = 128;
 
-pub type Text<'a> = Cow<'a, [u8]>;
+pub(crate) type Text<'a> = Cow<'a, [u8]>;
 
 /// The compiled JSON paths of a schema; none for hashes. A path that does not compile matches nothing.
-pub struct Extractor {
+pub(crate) struct Extractor {
     paths: Vec<Option<Path>>,
     score_path: Option<Path>,
     language_path: Option<Path>,
@@ -31,7 +31,7 @@ pub struct Extractor {
 
 /// The indexed content of one key.
 #[derive(Default)]
-pub struct Content<'a> {
+pub(crate) struct Content<'a> {
     /// The values of each field, indexed by field ID.
     pub fields: Vec<Values<'a>>,
     pub score: Option<f64>,
@@ -44,7 +44,7 @@ pub struct Content<'a> {
 
 /// The values of one field.
 #[derive(Default)]
-pub struct Values<'a> {
+pub(crate) struct Values<'a> {
     /// Whether the document has the field. A JSON null or empty array is present, but has no values.
     pub is_present: bool,
     /// The values of a TEXT, TAG or GEO field.
@@ -55,7 +55,7 @@ pub struct Values<'a> {
 }
 
 impl Extractor {
-    pub fn new(schema: &Schema, extension: &Extension) -> Extractor {
+    pub(crate) fn new(schema: &Schema, extension: &Extension) -> Extractor {
         let compile = |text: &Vec<u8>| (schema.key_type == KeyType::Json).then(|| Path::parse(text).ok()).flatten();
         Extractor {
             paths: schema.fields.iter().map(|field| compile(&field.identifier)).collect(),
@@ -66,7 +66,7 @@ impl Extractor {
 
     /// Extracts the indexed content of a key. None if the key's type differs from the schema's. An error is the failure
     /// reason that FT.INFO reports.
-    pub fn extract<'a>(
+    pub(crate) fn extract<'a>(
         &'a self,
         schema: &Schema,
         extension: &Extension,

@@ -31,7 +31,7 @@ const FINGERPRINT_BYTES: usize = 8;
 /// The estimated memory of an entry of `TextIndex::foreign_stems`.
 const FOREIGN_STEM_BYTES: usize = 24;
 
-pub struct TextIndex {
+pub(crate) struct TextIndex {
     words: Dictionary,
     /// The dictionary of stems. It holds only stems that differ from their words.
     stems: Dictionary,
@@ -53,7 +53,7 @@ pub struct TextIndex {
 
 /// How the words of a field are indexed. All zero for a field without indexed text.
 #[derive(Clone, Copy, Default)]
-pub struct TextField {
+pub(crate) struct TextField {
     /// The bit in `Posting::fields`. The eighth TEXT field and all later ones share the last bit.
     pub bit: u8,
     /// The frequency that one occurrence adds to its word.
@@ -64,7 +64,7 @@ pub struct TextField {
 
 /// The size of a document's text, in weighted occurrences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Length {
+pub(crate) struct Length {
     pub total: u32,
     /// The frequency of the most frequent term.
     pub frequency_max: u32,
@@ -79,7 +79,7 @@ struct Count {
 }
 
 /// The stem of a word in lower case.
-pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
     let algorithm = match language {
         Language::English => Algorithm::English,
         Language::Arabic => Algorithm::Arabic,
@@ -122,7 +122,7 @@ pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
 }
 
 impl TextIndex {
-    pub fn new(language: Language, seed: u64) -> TextIndex {
+    pub(crate) fn new(language: Language, seed: u64) -> TextIndex {
         TextIndex {
             words: Dictionary::new(seed),
             stems: Dictionary::new(seed),
@@ -139,7 +139,7 @@ impl TextIndex {
     }
 
     /// Updates the fields from a schema, which must start with the previous fields.
-    pub fn set_fields(&mut self, schema: &Schema) {
+    pub(crate) fn set_fields(&mut self, schema: &Schema) {
         let mut bits = (0..).map(|ordinal: u32| 1 << ordinal.min(7));
         let frequency = |weight: f64| (weight as u32).max(1);
         let fields = schema.fields.iter().map(|field| match field.kind {
@@ -153,21 +153,21 @@ impl TextIndex {
         self.fields = fields.collect();
     }
 
-    pub fn fields(&self) -> &[TextField] {
+    pub(crate) fn fields(&self) -> &[TextField] {
         &self.fields
     }
 
-    pub fn words(&self) -> &Dictionary {
+    pub(crate) fn words(&self) -> &Dictionary {
         &self.words
     }
 
-    pub fn stems(&self) -> &Dictionary {
+    pub(crate) fn stems(&self) -> &Dictionary {
         &self.stems
     }
 
     /// Maps the words of a document to their stems.
     #[inline]
-    pub fn stemmer(&self, doc: DocId) -> impl Fn(TermId) -> Option<TermId> {
+    pub(crate) fn stemmer(&self, doc: DocId) -> impl Fn(TermId) -> Option<TermId> {
         let language = *self.languages.get(doc);
         move |word| {
             let stem = if language == NO_ID {
@@ -180,16 +180,16 @@ impl TextIndex {
     }
 
     #[inline]
-    pub fn length(&self, doc: DocId) -> Length {
+    pub(crate) fn length(&self, doc: DocId) -> Length {
         *self.lengths.get(doc)
     }
 
-    pub fn total_length(&self) -> u64 {
+    pub(crate) fn total_length(&self) -> u64 {
         self.total_length
     }
 
     /// The field and the encoded word ids of each of a document's values.
-    pub fn values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, &[u8])> {
+    pub(crate) fn values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, &[u8])> {
         let mut rest = self.records.get(doc).as_deref().map_or(&[][..], |record| &record[FINGERPRINT_BYTES..]);
         std::iter::from_fn(move || {
             let field = varint::take(&mut rest)?;
@@ -204,7 +204,7 @@ impl TextIndex {
     }
 
     /// Like `values`, but also yields the position of each value's first word in the whole document.
-    pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
+    pub(crate) fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
         let mut previous = None;
         let mut end = 0;
         self.values(doc).map(move |(field, words)| {
@@ -215,7 +215,7 @@ impl TextIndex {
     }
 
     /// Replaces the text of a document. `language` selects its stemmer.
-    pub fn set(
+    pub(crate) fn set(
         &mut self,
         schema: &Schema,
         doc: DocId,
@@ -254,7 +254,7 @@ impl TextIndex {
         }
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let dictionaries = self.words.memory_bytes() + self.stems.memory_bytes();
         let links = self.stem_of.memory_bytes() + self.word_counts.memory_bytes();
         let foreign = self.languages.memory_bytes() + FOREIGN_STEM_BYTES * self.foreign_stems.len();
@@ -347,7 +347,7 @@ impl TextIndex {
     }
 
     #[cfg(test)]
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let mut words = Vec::new();
         let mut stems = Vec::new();
         for (doc, _) in self.records.checked_cells() {

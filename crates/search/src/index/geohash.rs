@@ -12,7 +12,7 @@ const COVER_CELLS: f64 = 6.0;
 const METRES_PER_DEGREE: f64 = 111_000.0;
 
 /// A circle on the globe, prepared for many tests.
-pub struct Circle {
+pub(crate) struct Circle {
     centre: Point,
     radius_m: f64,
     /// The sine of the centre's latitude.
@@ -24,7 +24,7 @@ pub struct Circle {
 }
 
 impl Circle {
-    pub fn new(centre: Point, radius_m: f64) -> Circle {
+    pub(crate) fn new(centre: Point, radius_m: f64) -> Circle {
         let on_meridian = |latitude| Point { longitude: 0.0, latitude };
         let degrees = |metres: f64| (metres / on_meridian(0.0).distance(on_meridian(1.0))).clamp(0.0, 180.0);
         let haversine = |metres| (degrees(metres).to_radians() / 2.0).sin().powi(2);
@@ -34,7 +34,7 @@ impl Circle {
 
     /// Whether the circle contains the point whose geohash is `hash`. Taylor bounds on the haversine formula decide
     /// most points without trigonometry.
-    pub fn contains(&self, hash: f64) -> bool {
+    pub(crate) fn contains(&self, hash: f64) -> bool {
         let point = Point::from_score(hash);
         let north = (point.latitude - self.centre.latitude).to_radians();
         let east = (point.longitude - self.centre.longitude).to_radians();
@@ -53,14 +53,14 @@ impl Circle {
 }
 
 /// The geohash of a valid point, which a double holds exactly.
-pub fn encode(point: Point) -> f64 {
+pub(crate) fn encode(point: Point) -> f64 {
     // The eastern and northern edges belong to the last cell.
     let longitude = point.longitude.min(LONGITUDE_MAX - 1e-9);
     Point { longitude, latitude: point.latitude.min(LATITUDE_MAX - 1e-9) }.score() as f64
 }
 
 /// Ascending, disjoint ranges that contain the geohash of every point in the circle.
-pub fn cover(centre: Point, radius_m: f64) -> Vec<RangeInclusive<u64>> {
+pub(crate) fn cover(centre: Point, radius_m: f64) -> Vec<RangeInclusive<u64>> {
     let half_height = radius_m / METRES_PER_DEGREE + 1e-6;
     let half_width = if centre.latitude.abs() + half_height < 89.0 {
         (half_height.to_radians().sin() / centre.latitude.to_radians().cos()).asin().to_degrees()

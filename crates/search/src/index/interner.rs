@@ -8,10 +8,10 @@ use super::column::{Cell, Column, SmallBytes};
 use super::id_set::IdSet;
 
 /// An id that is never assigned to a string.
-pub const NO_ID: u32 = 0;
+pub(crate) const NO_ID: u32 = 0;
 
 /// A set of strings, each with an id that is stable until its removal. The smallest free id is assigned first.
-pub struct Interner {
+pub(crate) struct Interner {
     secrets: RapidSecrets,
     slots: Column<Slot>,
     /// For each hash bucket, the first ID in its chain.
@@ -32,7 +32,7 @@ struct Slot {
 }
 
 impl Interner {
-    pub fn new(seed: u64) -> Interner {
+    pub(crate) fn new(seed: u64) -> Interner {
         Interner {
             secrets: RapidSecrets::seed(seed),
             slots: Column::default(),
@@ -44,32 +44,32 @@ impl Interner {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.end as usize - 1 - self.free.len()
     }
 
     /// An upper bound on the assigned IDs.
-    pub fn end(&self) -> u32 {
+    pub(crate) fn end(&self) -> u32 {
         self.end
     }
 
     /// The string with this ID; empty if the ID is free.
     #[inline]
-    pub fn bytes(&self, id: u32) -> &[u8] {
+    pub(crate) fn bytes(&self, id: u32) -> &[u8] {
         self.slots.get(id).bytes.as_deref().unwrap_or_default()
     }
 
     /// The seeded hash of a string.
-    pub fn hash(&self, bytes: &[u8]) -> u64 {
+    pub(crate) fn hash(&self, bytes: &[u8]) -> u64 {
         rapidhash_v3_nano_inline::<true, true>(bytes, &self.secrets)
     }
 
-    pub fn find(&self, bytes: &[u8]) -> Option<u32> {
+    pub(crate) fn find(&self, bytes: &[u8]) -> Option<u32> {
         self.find_hashed(bytes, self.hash(bytes) as u32)
     }
 
     /// Adds a string if it is absent. Returns its ID, and whether the string is new.
-    pub fn intern(&mut self, bytes: &[u8]) -> (u32, bool) {
+    pub(crate) fn intern(&mut self, bytes: &[u8]) -> (u32, bool) {
         let hash = self.hash(bytes) as u32;
         if let Some(id) = self.find_hashed(bytes, hash) {
             return (id, false);
@@ -89,7 +89,7 @@ impl Interner {
     }
 
     /// Frees an id that is in use.
-    pub fn remove(&mut self, id: u32) {
+    pub(crate) fn remove(&mut self, id: u32) {
         let Slot { hash, next, .. } = self.slots.take(id);
         let bucket = self.bucket_of(hash);
         let previous = self.chain(bucket).find_map(|(other, slot)| (slot.next == id).then_some(other));
@@ -105,7 +105,7 @@ impl Interner {
         }
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.slots.memory_bytes() + self.buckets.memory_bytes() + self.free.memory_bytes()
     }
 
@@ -135,7 +135,7 @@ impl Interner {
 
     /// The ids in use. Panics unless looking up each ID's string returns that ID.
     #[cfg(test)]
-    pub fn checked_ids(&self) -> Vec<u32> {
+    pub(crate) fn checked_ids(&self) -> Vec<u32> {
         let ids: Vec<u32> = self.slots.checked_cells().into_iter().map(|(id, _)| id).collect();
         assert_eq!(ids.len(), self.len());
         assert_eq!((0..self.bucket_count).map(|bucket| self.chain(bucket).count()).sum::<usize>(), ids.len());

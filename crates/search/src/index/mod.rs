@@ -17,7 +17,7 @@ mod matcher;
 mod numbers;
 mod sorted;
 pub(crate) mod spelling;
-pub mod tag_values;
+pub(crate) mod tag_values;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -44,7 +44,7 @@ use tags::TagIndex;
 
 /// The maximum number of documents in an index, and of terms in a dictionary. At either limit, indexing further
 /// documents fails.
-pub const IDS_MAX: usize = 1 << 30;
+pub(crate) const IDS_MAX: usize = 1 << 30;
 /// The estimated time to add or remove one posting.
 const POSTING_NS: usize = 150;
 
@@ -247,7 +247,7 @@ impl Index {
 
     /// The first value of a NUMERIC or SORTABLE field. None if the document has none, or the field is not stored.
     #[inline]
-    pub fn sort_value(&self, doc: DocId, field: FieldId) -> Option<SortValue<'_>> {
+    pub(crate) fn sort_value(&self, doc: DocId, field: FieldId) -> Option<SortValue<'_>> {
         let field_index = self.fields.get(usize::from(field))?;
         match &field_index.structure {
             Structure::Numbers(numbers)

@@ -8,7 +8,7 @@ use crate::Budget;
 
 /// A two-way index: values by document, for sorting and wide ranges, and documents by value, for narrow ranges.
 #[derive(Default)]
-pub struct NumberIndex {
+pub(crate) struct NumberIndex {
     first: Column<f64>,
     /// All values of the documents that have several.
     several: Column<Option<Box<[f64]>>>,
@@ -17,31 +17,31 @@ pub struct NumberIndex {
 }
 
 /// An order-preserving integer key for a number. 0.0 and -0.0 have the same key.
-pub fn key_of(number: f64) -> u64 {
+pub(crate) fn key_of(number: f64) -> u64 {
     let bits = (number + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
 
-pub fn number_of(key: u64) -> f64 {
+pub(crate) fn number_of(key: u64) -> f64 {
     f64::from_bits(if key >> 63 == 1 { key ^ 1 << 63 } else { !key })
 }
 
 impl NumberIndex {
     /// The number of values.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
 
     /// The first value of each document; NaN if it has none.
-    pub fn first(&self) -> &Column<f64> {
+    pub(crate) fn first(&self) -> &Column<f64> {
         &self.first
     }
 
-    pub fn has_several(&self) -> &IdSet {
+    pub(crate) fn has_several(&self) -> &IdSet {
         &self.has_several
     }
 
-    pub fn values(&self, doc: DocId) -> &[f64] {
+    pub(crate) fn values(&self, doc: DocId) -> &[f64] {
         match (self.several.get(doc), self.first.get(doc)) {
             (Some(values), _) => values,
             (None, first) if first.is_nan() => &[],
@@ -50,12 +50,12 @@ impl NumberIndex {
     }
 
     /// The entries that are not less than `from`, in order. Each is a value's `key_of` key with its document ID.
-    pub fn runs_from(&self, from: KeyedId) -> Runs<'_, KeyedId> {
+    pub(crate) fn runs_from(&self, from: KeyedId) -> Runs<'_, KeyedId> {
         self.order.runs_from(|entry| entry.cmp(&from))
     }
 
     /// Replaces the values of a document. No value may be NaN.
-    pub fn set(&mut self, doc: DocId, values: &[f64], budget: &mut Budget) {
+    pub(crate) fn set(&mut self, doc: DocId, values: &[f64], budget: &mut Budget) {
         if self.values(doc).iter().map(|old| old.to_bits()).eq(values.iter().map(|new| new.to_bits())) {
             return;
         }
@@ -72,13 +72,13 @@ impl NumberIndex {
         }
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let several = self.several.memory_bytes() + self.has_several.memory_bytes();
         self.first.memory_bytes() + several + self.order.memory_bytes()
     }
 
     #[cfg(test)]
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let mut expected = std::collections::BTreeSet::new();
         for (doc, _) in self.first.checked_cells() {
             expected.extend(self.values(doc).iter().map(|&value| KeyedId { key: key_of(value), id: doc }));

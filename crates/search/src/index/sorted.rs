@@ -9,7 +9,7 @@ const CHUNK_ITEMS_MAX: usize = 256;
 /// A sorted list. Each method takes a function that compares an item with the target, so the order may depend on
 /// external data.
 #[derive(Clone)]
-pub struct SortedList<T> {
+pub(crate) struct SortedList<T> {
     /// The chunks in order. None of them is empty.
     chunks: SmallVec<[Chunk<T>; 1]>,
     len: usize,
@@ -25,7 +25,7 @@ struct Chunk<T> {
 }
 
 /// Consecutive slices of a list.
-pub struct Runs<'a, T> {
+pub(crate) struct Runs<'a, T> {
     first: &'a [T],
     rest: &'a [Chunk<T>],
 }
@@ -33,7 +33,7 @@ pub struct Runs<'a, T> {
 /// An ID with its sort key, packed into 12 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
-pub struct KeyedId {
+pub(crate) struct KeyedId {
     pub key: u64,
     pub id: u32,
 }
@@ -45,19 +45,19 @@ impl<T> Default for SortedList<T> {
 }
 
 impl<T: Copy> SortedList<T> {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// The items that are not less than the target of `compare`, as consecutive slices.
     #[inline]
-    pub fn runs_from(&self, compare: impl Fn(&T) -> Ordering) -> Runs<'_, T> {
+    pub(crate) fn runs_from(&self, compare: impl Fn(&T) -> Ordering) -> Runs<'_, T> {
         let Some((chunk, rest)) = self.chunks[self.chunk_of(&compare)..].split_first() else { return Runs::of(&[]) };
         Runs { first: &chunk.items[chunk.items.partition_point(|item| compare(item).is_lt())..], rest }
     }
 
     /// Inserts an item, or replaces the item that compares equal.
-    pub fn insert(&mut self, item: T, compare: impl Fn(&T) -> Ordering) {
+    pub(crate) fn insert(&mut self, item: T, compare: impl Fn(&T) -> Ordering) {
         let (index, offset) = match self.chunks.last() {
             Some(chunk) if compare(&chunk.last).is_ge() => {
                 let index = self.chunk_of(&compare);
@@ -81,7 +81,7 @@ impl<T: Copy> SortedList<T> {
     }
 
     /// Removes the item that compares equal, if there is one.
-    pub fn remove(&mut self, compare: impl Fn(&T) -> Ordering) {
+    pub(crate) fn remove(&mut self, compare: impl Fn(&T) -> Ordering) {
         let index = self.chunk_of(&compare);
         let Some(Ok(offset)) = self.chunks.get(index).map(|chunk| chunk.items.binary_search_by(compare)) else {
             return;
@@ -103,7 +103,7 @@ impl<T: Copy> SortedList<T> {
         }
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let headers = if self.chunks.spilled() { self.chunks.capacity() } else { 0 };
         self.capacity * size_of::<T>() + headers * size_of::<Chunk<T>>()
     }
@@ -155,7 +155,7 @@ impl<T: Copy> SortedList<T> {
 
     /// All items. Panics unless the counters agree with them.
     #[cfg(test)]
-    pub fn checked_items(&self) -> Vec<T> {
+    pub(crate) fn checked_items(&self) -> Vec<T> {
         let items: Vec<T> = self.runs_from(|_| Ordering::Greater).flatten().copied().collect();
         assert_eq!(items.len(), self.len);
         assert_eq!(self.chunks.iter().map(|chunk| chunk.items.capacity()).sum::<usize>(), self.capacity);
@@ -165,7 +165,7 @@ impl<T: Copy> SortedList<T> {
 }
 
 impl<'a, T> Runs<'a, T> {
-    pub fn of(items: &'a [T]) -> Runs<'a, T> {
+    pub(crate) fn of(items: &'a [T]) -> Runs<'a, T> {
         Runs { first: items, rest: &[] }
     }
 }

@@ -26,7 +26,7 @@ const SUGGESTIONS_MAX: usize = 100_000;
 const SUGGESTION_NS: usize = 300;
 
 /// A parsed FT.SPELLCHECK.
-pub struct Request {
+pub(crate) struct Request {
     terms: Vec<Term>,
     included: Vec<WordSet>,
     /// The excluded dictionaries. Only the coordinator applies them.
@@ -42,7 +42,7 @@ struct Term {
 
 /// The result of one shard.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Partial {
+pub(crate) struct Partial {
     documents: u64,
     /// The positions of the terms that the index has.
     known: Vec<usize>,
@@ -50,7 +50,7 @@ pub struct Partial {
     suggestions: Vec<(usize, Vec<u8>, u64)>,
 }
 
-pub struct Collector {
+pub(crate) struct Collector {
     request: Rc<Request>,
     /// The position of the term, and the ID of the word that it is compared with next.
     next: (usize, u32),
@@ -59,7 +59,7 @@ pub struct Collector {
     partial: Partial,
 }
 
-pub struct Merger {
+pub(crate) struct Merger {
     request: Rc<Request>,
     documents: u64,
     incoming: Vec<(usize, Vec<u8>, u64)>,
@@ -77,7 +77,7 @@ pub struct Merger {
 
 impl Request {
     /// Parses the arguments after the index name.
-    pub fn parse(catalog: &Catalog, schema: &Schema, mut args: &[&[u8]]) -> Result<Request, CommandError> {
+    pub(crate) fn parse(catalog: &Catalog, schema: &Schema, mut args: &[&[u8]]) -> Result<Request, CommandError> {
         let text = take_value(&mut args, "the query")?;
         let mut options = QueryOptions::default();
         let mut distance = 1;
@@ -118,11 +118,11 @@ impl Request {
 }
 
 impl Collector {
-    pub fn new(request: Rc<Request>) -> Collector {
+    pub(crate) fn new(request: Rc<Request>) -> Collector {
         Collector { request, next: (0, 0), counting: (0, 0), partial: Partial::default() }
     }
 
-    pub fn step(&mut self, index: &Index, budget: &mut Budget) -> Result<Option<Partial>, CommandError> {
+    pub(crate) fn step(&mut self, index: &Index, budget: &mut Budget) -> Result<Option<Partial>, CommandError> {
         let dictionary = index.text.words();
         let text_fields = index.text.fields();
         while let Some(term) = self.request.terms.get(self.next.0) {
@@ -165,7 +165,7 @@ impl Collector {
 }
 
 impl Merger {
-    pub fn new(request: Rc<Request>, partials: Vec<Partial>) -> Merger {
+    pub(crate) fn new(request: Rc<Request>, partials: Vec<Partial>) -> Merger {
         let is_excluded = |term: &Term| request.excluded.iter().any(|words| words.contains(&term.word));
         let unexcluded = request.terms.iter().enumerate().filter(|(_, term)| !is_excluded(term));
         let mut misspelled: BTreeMap<_, _> = unexcluded.map(|(position, _)| (position, 0)).collect();
@@ -185,7 +185,7 @@ impl Merger {
         }
     }
 
-    pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         let terms = &self.request.terms;
         let included = &self.request.included;
         while !budget.is_spent() {
@@ -232,7 +232,7 @@ impl Merger {
     }
 
     /// Writes the next part of the reply, after `step` is done.
-    pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
+    pub(crate) fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
         let unwritten = self.unwritten.get_or_insert_with(|| {
             if reply.is_resp3() {
                 reply.map(1);

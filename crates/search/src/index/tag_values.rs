@@ -20,7 +20,7 @@ const ITEM_NS: usize = 100;
 pub struct Partial(VecDeque<Vec<u8>>);
 
 /// Finds the tags of the documents that a query could match.
-pub struct Collector {
+pub(crate) struct Collector {
     field: FieldId,
     /// The tag and the document ID of the next posting to visit.
     position: (Vec<u8>, DocId),
@@ -29,7 +29,7 @@ pub struct Collector {
 }
 
 /// Merges the tags of all shards, and writes the reply.
-pub struct Merger {
+pub(crate) struct Merger {
     shards: Vec<Partial>,
     tags: VecDeque<Vec<u8>>,
     is_header_written: bool,
@@ -39,20 +39,20 @@ pub struct Merger {
 ///
 /// # Errors
 /// If there is none.
-pub fn parse_field(schema: &Schema, name: &[u8]) -> Result<FieldId, CommandError> {
+pub(crate) fn parse_field(schema: &Schema, name: &[u8]) -> Result<FieldId, CommandError> {
     let (id, field) = schema.field(name).ok_or(CommandError::coded("No such field"))?;
     if matches!(field.kind, FieldKind::Tag { .. }) { Ok(id) } else { Err(CommandError::coded("Not a tag field")) }
 }
 
 impl Collector {
-    pub fn new(field: FieldId) -> Collector {
+    pub(crate) fn new(field: FieldId) -> Collector {
         Collector { field, position: (Vec::new(), 0), tags: Partial::default(), bytes: 0 }
     }
 
     /// Continues collecting tags for about `budget`. Returns the result once it is complete.
     ///
     /// # Errors If the result exceeds its limit.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &Index,
         scope: Scope<'_>,
@@ -84,12 +84,12 @@ impl Collector {
 }
 
 impl Merger {
-    pub fn new(shards: Vec<Partial>) -> Merger {
+    pub(crate) fn new(shards: Vec<Partial>) -> Merger {
         Merger { shards, tags: VecDeque::new(), is_header_written: false }
     }
 
     /// Continues merging for about `budget`.
-    pub fn step(&mut self, budget: &mut Budget) -> Progress {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> Progress {
         while !budget.is_spent() {
             budget.spend(ITEM_NS + 10 * self.shards.len());
             let shards = self.shards.iter_mut().map(|shard| &mut shard.0).filter(|tags| !tags.is_empty());
@@ -103,7 +103,7 @@ impl Merger {
     }
 
     /// Writes the next part of the reply, after `step` is done.
-    pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
+    pub(crate) fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
         if !std::mem::replace(&mut self.is_header_written, true) {
             reply.set(self.tags.len());
         }

@@ -9,7 +9,7 @@ use super::{DocId, POSTING_NS, varint};
 use crate::schema::{Field, FieldKind};
 use crate::{Budget, text};
 
-pub struct TagIndex {
+pub(crate) struct TagIndex {
     dictionary: Dictionary,
     /// For each document, the IDs of its tags in ascending order.
     records: Column<Option<SmallBytes>>,
@@ -19,7 +19,7 @@ pub struct TagIndex {
 }
 
 impl TagIndex {
-    pub fn new(field: &Field, seed: u64) -> TagIndex {
+    pub(crate) fn new(field: &Field, seed: u64) -> TagIndex {
         let (separator, is_case_sensitive) = match field.kind {
             FieldKind::Tag { separator, is_case_sensitive } => (separator, is_case_sensitive),
             _ => (None, false),
@@ -29,16 +29,16 @@ impl TagIndex {
         TagIndex { dictionary, records, separator, is_case_sensitive, index_empty: field.index_empty }
     }
 
-    pub fn dictionary(&self) -> &Dictionary {
+    pub(crate) fn dictionary(&self) -> &Dictionary {
         &self.dictionary
     }
 
-    pub fn tags(&self, doc: DocId) -> impl Iterator<Item = TermId> {
+    pub(crate) fn tags(&self, doc: DocId) -> impl Iterator<Item = TermId> {
         varint::ids(self.records.get(doc).as_deref().unwrap_or_default())
     }
 
     /// Replaces the tags of a document by those in these values.
-    pub fn set(&mut self, doc: DocId, values: &[Text<'_>], budget: &mut Budget) {
+    pub(crate) fn set(&mut self, doc: DocId, values: &[Text<'_>], budget: &mut Budget) {
         let mut new = SmallVec::<[TermId; 8]>::new();
         for value in values {
             budget.spend(value.len());
@@ -73,12 +73,12 @@ impl TagIndex {
         self.records.replace(doc, (!record.is_empty()).then(|| record[..].into()));
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.dictionary.memory_bytes() + self.records.memory_bytes()
     }
 
     #[cfg(test)]
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let docs = self.records.checked_cells().into_iter().map(|(doc, _)| doc);
         let mut expected: Vec<_> = docs.flat_map(|doc| self.tags(doc).map(move |term| (term, doc))).collect();
         expected.sort_unstable();

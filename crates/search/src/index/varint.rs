@@ -4,7 +4,7 @@
 /// For a needle of at most this many bytes, a linear-time search is not worth its setup.
 const SHORT_NEEDLE_BYTES_MAX: usize = 16;
 
-pub fn push(out: &mut Vec<u8>, mut value: usize) {
+pub(crate) fn push(out: &mut Vec<u8>, mut value: usize) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -14,7 +14,7 @@ pub fn push(out: &mut Vec<u8>, mut value: usize) {
 
 /// Consumes an integer. None at the end of the bytes.
 #[inline]
-pub fn take(bytes: &mut &[u8]) -> Option<usize> {
+pub(crate) fn take(bytes: &mut &[u8]) -> Option<usize> {
     let mut value = 0;
     let mut shift = 0;
     loop {
@@ -28,12 +28,12 @@ pub fn take(bytes: &mut &[u8]) -> Option<usize> {
 }
 
 /// The ids in a sequence of integers.
-pub fn ids(mut bytes: &[u8]) -> impl Iterator<Item = u32> {
+pub(crate) fn ids(mut bytes: &[u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || take(&mut bytes).map(|id| id as u32))
 }
 
 /// Does the sequence `haystack` contain the sequence `needle`?
-pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+pub(crate) fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     let starts_integer = |start: usize| start == 0 || haystack[start - 1] < 0x80;
     if let [first, ..] = needle
         && needle.len() <= SHORT_NEEDLE_BYTES_MAX
@@ -48,7 +48,7 @@ pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
 }
 
 /// The positions, counted in integers, at which the non-empty sequence `needle` occurs in `haystack`.
-pub fn find_all<'a>(haystack: &'a [u8], needle: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
+pub(crate) fn find_all<'a>(haystack: &'a [u8], needle: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
     // Knuth-Morris-Pratt over the integers takes linear time, however often the bytes match inside an integer.
     let needle: Vec<u32> = ids(needle).collect();
     let advance = |needle: &[u32], borders: &[usize], mut len: usize, id: u32| {
@@ -69,7 +69,7 @@ pub fn find_all<'a>(haystack: &'a [u8], needle: &[u8]) -> impl Iterator<Item = u
 }
 
 /// The number of integers in a sequence.
-pub fn count(bytes: &[u8]) -> usize {
+pub(crate) fn count(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte < 0x80).count()
 }
 

@@ -20,7 +20,7 @@ struct Attribute<'a> {
 
 impl<'a> Parser<'a> {
     /// Consumes the attributes of a node, if it has any.
-    pub fn with_attributes(&mut self, mut node: Option<Node>) -> Parsed {
+    pub(crate) fn with_attributes(&mut self, mut node: Option<Node>) -> Parsed {
         let mut weight = None;
         let mut proximity = Proximity::default();
         for attribute in self.attributes()? {
@@ -51,7 +51,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes `=>[KNN …]` and its attributes.
-    pub fn knn(&mut self) -> Result<Knn, CommandError> {
+    pub(crate) fn knn(&mut self) -> Result<Knn, CommandError> {
         self.advance();
         self.expect(b'[')?;
         if !self.is_at_keyword("KNN") {

@@ -6,14 +6,14 @@ use crate::resp::CommandError;
 
 /// A token with its byte offset in the query text.
 #[derive(Clone, Copy, Debug)]
-pub struct Located<'a> {
+pub(crate) struct Located<'a> {
     pub token: Token<'a>,
     pub offset: usize,
 }
 
 /// A unit of the query language. Its text still has backslash escapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Token<'a> {
+pub(crate) enum Token<'a> {
     Term(Term<'a>),
     /// A field reference, `@name`.
     Field(&'a [u8]),
@@ -28,7 +28,7 @@ pub enum Token<'a> {
 
 /// A word, number, quoted string or parameter, with any leading or trailing asterisk that makes it a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Term<'a> {
+pub(crate) struct Term<'a> {
     pub form: Form,
     /// The term's text, without `$`, quotes and asterisks.
     pub text: &'a [u8],
@@ -38,7 +38,7 @@ pub struct Term<'a> {
 
 /// How a term is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub(crate) enum Form {
     /// A word or a number.
     Bare,
     /// A parameter reference, `$name`.
@@ -59,7 +59,7 @@ struct Lexer<'a> {
 }
 
 /// The tokens of a query, the last of which is `End`.
-pub fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandError> {
+pub(crate) fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandError> {
     let mut lexer = Lexer { text, offset: 0, dialect, is_in_brackets: false, is_in_tags: false };
     let mut tokens: Vec<Located<'_>> = Vec::with_capacity(16);
     while lexer.offset < text.len() {
@@ -74,7 +74,7 @@ pub fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandErr
 }
 
 /// The text without the backslashes that escape punctuation and whitespace.
-pub fn unescape(mut text: &[u8]) -> Vec<u8> {
+pub(crate) fn unescape(mut text: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(text.len());
     while !text.is_empty() {
         let escape_len = usize::from(starts_with_escape(text));
@@ -86,7 +86,7 @@ pub fn unescape(mut text: &[u8]) -> Vec<u8> {
 
 impl Term<'_> {
     /// Is the term written without asterisks?
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         !self.has_leading_star && !self.has_trailing_star
     }
 }

@@ -20,21 +20,21 @@ use super::schema::FieldId;
 use crate::resp::CommandError;
 
 /// The maximum length of a query's text.
-pub const QUERY_BYTES_MAX: usize = 1 << 20;
+pub(crate) const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of terms and operators of a query, including the words of its phrases.
-pub const TOKENS_MAX: usize = 65_536;
+pub(crate) const TOKENS_MAX: usize = 65_536;
 /// The maximum number of nested parentheses, negations and field modifiers.
 pub const DEPTH_MAX: usize = 256;
 /// The maximum number of bytes that parameters add to a query. Each use of a parameter counts.
-pub const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of parameters of a query.
-pub const PARAMETERS_MAX: usize = 16_384;
+pub(crate) const PARAMETERS_MAX: usize = 16_384;
 /// The largest k of a KNN search.
 pub const K_MAX: usize = 1_000_000;
 /// The maximum number of vector distances to which a query gives an alias.
-pub const DISTANCES_MAX: usize = 64;
+pub(crate) const DISTANCES_MAX: usize = 64;
 /// The maximum number of operands of an intersection with SLOP or INORDER.
-pub const NEAR_OPERANDS_MAX: usize = 256;
+pub(crate) const NEAR_OPERANDS_MAX: usize = 256;
 
 /// A parsed query.
 #[derive(Clone, Debug, PartialEq)]

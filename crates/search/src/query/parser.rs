@@ -23,10 +23,10 @@ const FLATTENED_MAX: usize = 64;
 
 /// The result of parsing an expression. None means that it had only stop words, and the enclosing expression ignores
 /// it.
-pub type Parsed = Result<Option<Node>, CommandError>;
+pub(crate) type Parsed = Result<Option<Node>, CommandError>;
 
 /// The state of parsing one query.
-pub struct Parser<'a> {
+pub(crate) struct Parser<'a> {
     pub schema: &'a Schema,
     pub options: &'a QueryOptions,
     tokens: Vec<Located<'a>>,
@@ -40,7 +40,7 @@ pub struct Parser<'a> {
 
 /// The TEXT fields in which words are searched.
 #[derive(Clone, Copy)]
-pub struct TextScope<'a> {
+pub(crate) struct TextScope<'a> {
     pub fields: &'a [FieldId],
     /// Were the fields selected by an `@field:` modifier?
     is_explicit: bool,
@@ -220,7 +220,11 @@ impl<'a> Parser<'a> {
 
     /// The field that a token names. None if no document can match: the field is NOINDEX or, in dialect 1, it is
     /// unknown or of another type.
-    pub fn resolve(&self, name: Located<'_>, type_name: &str) -> Result<Option<(FieldId, &'a Field)>, CommandError> {
+    pub(crate) fn resolve(
+        &self,
+        name: Located<'_>,
+        type_name: &str,
+    ) -> Result<Option<(FieldId, &'a Field)>, CommandError> {
         match self.schema.field(&unescape(name.text())) {
             Some((id, field)) if field.kind.name() == type_name => Ok((!field.no_index).then_some((id, field))),
             _ if self.is_dialect_1() => Ok(None),
@@ -230,12 +234,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes `@name`.
-    pub fn field_token(&mut self) -> Result<Located<'a>, CommandError> {
+    pub(crate) fn field_token(&mut self) -> Result<Located<'a>, CommandError> {
         if matches!(self.peek(), Token::Field(_)) { Ok(self.advance()) } else { Err(self.syntax_error()) }
     }
 
     /// Consumes a term.
-    pub fn term(&mut self) -> Result<Term<'a>, CommandError> {
+    pub(crate) fn term(&mut self) -> Result<Term<'a>, CommandError> {
         match self.peek() {
             Token::Term(term) if term.form != Form::Parameter || !self.is_dialect_1() => {
                 self.advance();
@@ -246,7 +250,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a term that is not a pattern, and returns its value.
-    pub fn value(&mut self) -> Result<Vec<u8>, CommandError> {
+    pub(crate) fn value(&mut self) -> Result<Vec<u8>, CommandError> {
         match self.peek() {
             Token::Term(term) if term.is_whole() && term.form != Form::Wildcard => {
                 self.term()?;
@@ -257,12 +261,12 @@ impl<'a> Parser<'a> {
     }
 
     /// The unescaped text of a term, or the value of its parameter.
-    pub fn value_of(&mut self, term: Term<'_>) -> Result<Vec<u8>, CommandError> {
+    pub(crate) fn value_of(&mut self, term: Term<'_>) -> Result<Vec<u8>, CommandError> {
         if term.form == Form::Parameter { self.parameter(term.text) } else { Ok(unescape(term.text)) }
     }
 
     /// The value of a parameter.
-    pub fn parameter(&mut self, name: &[u8]) -> Result<Vec<u8>, CommandError> {
+    pub(crate) fn parameter(&mut self, name: &[u8]) -> Result<Vec<u8>, CommandError> {
         let Some(value) = self.options.parameters.get(name) else {
             return Err(CommandError::coded(format!("No such parameter `{}`", excerpt(name))));
         };
@@ -272,43 +276,43 @@ impl<'a> Parser<'a> {
     }
 
     /// Is the next token this word, in any case?
-    pub fn is_at_keyword(&self, keyword: &str) -> bool {
+    pub(crate) fn is_at_keyword(&self, keyword: &str) -> bool {
         let Token::Term(term) = self.peek() else { return false };
         term.form == Form::Bare && term.is_whole() && is_keyword(term.text, keyword)
     }
 
-    pub fn is_dialect_1(&self) -> bool {
+    pub(crate) fn is_dialect_1(&self) -> bool {
         self.options.dialect == 1
     }
 
-    pub fn peek(&self) -> Token<'a> {
+    pub(crate) fn peek(&self) -> Token<'a> {
         self.peek_at(0)
     }
 
-    pub fn peek_at(&self, distance: usize) -> Token<'a> {
+    pub(crate) fn peek_at(&self, distance: usize) -> Token<'a> {
         self.tokens.get(self.position + distance).map_or(Token::End, |located| located.token)
     }
 
     /// Consumes the next token, unless it is the end.
-    pub fn advance(&mut self) -> Located<'a> {
+    pub(crate) fn advance(&mut self) -> Located<'a> {
         let located = self.tokens[self.position];
         self.position += usize::from(located.token != Token::End);
         located
     }
 
     /// Consumes the next token if it is this symbol.
-    pub fn take(&mut self, symbol: u8) -> bool {
+    pub(crate) fn take(&mut self, symbol: u8) -> bool {
         let is_next = self.peek() == Token::Symbol(symbol);
         self.position += usize::from(is_next);
         is_next
     }
 
-    pub fn expect(&mut self, symbol: u8) -> Result<(), CommandError> {
+    pub(crate) fn expect(&mut self, symbol: u8) -> Result<(), CommandError> {
         if self.take(symbol) { Ok(()) } else { Err(self.syntax_error()) }
     }
 
     /// The syntax error for the next token. Its message quotes the last term up to that position.
-    pub fn syntax_error(&self) -> CommandError {
+    pub(crate) fn syntax_error(&self) -> CommandError {
         let offset = self.tokens[self.position].offset;
         let near = self.tokens[..=self.position].iter().rev().map(Located::text).find(|text| !text.is_empty());
         CommandError::coded(format!("Syntax error at offset {offset} near {}", excerpt(near.unwrap_or_default())))
@@ -317,7 +321,7 @@ impl<'a> Parser<'a> {
 
 impl<'a> Located<'a> {
     /// The text of a term or the name of a field; empty for other tokens.
-    pub fn text(&self) -> &'a [u8] {
+    pub(crate) fn text(&self) -> &'a [u8] {
         match self.token {
             Token::Term(Term { text, .. }) | Token::Field(text) => text,
             _ => b"",
@@ -330,7 +334,7 @@ fn error_at(message: &str, token: Located<'_>) -> CommandError {
 }
 
 /// Combines several children with an operator. A single child is returned unchanged.
-pub fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
+pub(crate) fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
     if children.len() > 1 { Some(operator(children)) } else { children.pop() }
 }
 

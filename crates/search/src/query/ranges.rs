@@ -18,7 +18,7 @@ const SHAPE_OPERATORS: [&str; 4] = ["WITHIN", "CONTAINS", "INTERSECTS", "DISJOIN
 
 impl Node {
     /// Consumes the arguments of FT.SEARCH's FILTER: field, minimum, maximum.
-    pub fn take_filter(args: &mut &[&[u8]], schema: &Schema) -> Result<Node, CommandError> {
+    pub(crate) fn take_filter(args: &mut &[&[u8]], schema: &Schema) -> Result<Node, CommandError> {
         let field = filtered_field(schema, take_value(args, "FILTER")?, &FieldKind::Numeric);
         let mut take_bound = |side: &str| {
             let text = take_value(args, "FILTER")?;
@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// Consumes the arguments of FT.SEARCH's GEOFILTER: field, longitude, latitude, radius, unit.
-    pub fn take_geo_filter(args: &mut &[&[u8]], schema: &Schema) -> Result<Node, CommandError> {
+    pub(crate) fn take_geo_filter(args: &mut &[&[u8]], schema: &Schema) -> Result<Node, CommandError> {
         let field = filtered_field(schema, take_value(args, "GEOFILTER")?, &FieldKind::Geo);
         let numbers = [take_number(args, "<lon>")?, take_number(args, "<lat>")?, take_number(args, "<radius>")?];
         geo(field, numbers, take_value(args, "GEOFILTER")?)
@@ -37,7 +37,7 @@ impl Node {
 
 impl Parser<'_> {
     /// Consumes the `:[…]` that follows the field `name`.
-    pub fn range(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
+    pub(crate) fn range(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
         self.expect(b':')?;
         self.expect(b'[')?;
         if let Some(operator) = SHAPE_OPERATORS.iter().find(|operator| self.is_at_keyword(operator)) {
@@ -50,7 +50,7 @@ impl Parser<'_> {
     }
 
     /// Consumes an operator such as `>=` and its number.
-    pub fn comparison(&mut self, name: Located<'_>, operator: &[u8]) -> Result<Node, CommandError> {
+    pub(crate) fn comparison(&mut self, name: Located<'_>, operator: &[u8]) -> Result<Node, CommandError> {
         let field = self.resolve(name, "NUMERIC")?.map(|(id, _)| id);
         self.advance();
         let number = self.number()?;
@@ -68,7 +68,7 @@ impl Parser<'_> {
     }
 
     /// Consumes a parameter that holds a vector for the named field.
-    pub fn vector(&mut self, name: Located<'_>) -> Result<(FieldId, Vec<u8>), CommandError> {
+    pub(crate) fn vector(&mut self, name: Located<'_>) -> Result<(FieldId, Vec<u8>), CommandError> {
         let (Some((id, Field { kind: FieldKind::Vector(spec), .. })), Token::Term(Term { form: Form::Parameter, .. })) =
             (self.resolve(name, "VECTOR")?, self.peek())
         else {

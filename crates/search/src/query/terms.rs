@@ -18,7 +18,7 @@ const NEEDS_INDEXEMPTY: &str = "Use `INDEXEMPTY` in field creation in order to i
 
 impl Parser<'_> {
     /// Consumes a word, a pattern or a phrase.
-    pub fn text_term(&mut self, fields: &[FieldId]) -> Parsed {
+    pub(crate) fn text_term(&mut self, fields: &[FieldId]) -> Parsed {
         let term = self.term()?;
         if term.form == Form::Quoted && term.is_whole() && !term.text.is_empty() {
             return self.phrase(term.text, fields).map(Some);
@@ -43,7 +43,7 @@ impl Parser<'_> {
     }
 
     /// Consumes `%word%`, with up to three percent signs on each side.
-    pub fn fuzzy_term(&mut self, fields: &[FieldId]) -> Result<Node, CommandError> {
+    pub(crate) fn fuzzy_term(&mut self, fields: &[FieldId]) -> Result<Node, CommandError> {
         let edits = (0..EDITS_MAX).take_while(|_| self.take(b'%')).count();
         let word = lowercase(&self.value()?).into_owned();
         (0..edits).try_for_each(|_| self.expect(b'%'))?;
@@ -61,13 +61,13 @@ impl Parser<'_> {
     }
 
     /// Is the next token a word without asterisks, and not a stop word?
-    pub fn is_at_bare_word(&self) -> bool {
+    pub(crate) fn is_at_bare_word(&self) -> bool {
         matches!(self.peek(), Token::Term(term)
             if term.form == Form::Bare && term.is_whole() && !self.is_ignored(&lowercase(&unescape(term.text))))
     }
 
     /// Consumes the tag list, such as `:{a | b}`, that follows the field `name`.
-    pub fn tags(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
+    pub(crate) fn tags(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
         let resolved = self.resolve(name, "TAG")?;
         let is_case_sensitive = resolved.is_some_and(|(_, field)| field.is_case_sensitive());
         self.expect(b':')?;

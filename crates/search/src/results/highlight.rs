@@ -44,7 +44,7 @@ struct Token<'a> {
 
 impl Markup {
     /// Consumes the arguments of HIGHLIGHT.
-    pub fn take_highlight(&mut self, args: &mut Arguments<'_, '_>, schema: &Schema) -> Result<(), CommandError> {
+    pub(crate) fn take_highlight(&mut self, args: &mut Arguments<'_, '_>, schema: &Schema) -> Result<(), CommandError> {
         let invalid = |_| CommandError::coded("Bad arguments for HIGHLIGHT");
         let fields = Fields::take(args, schema, invalid)?;
         let mut highlight = Highlight { fields, open: b"<b>".into(), close: b"</b>".into() };
@@ -57,7 +57,7 @@ impl Markup {
     }
 
     /// Consumes the arguments of SUMMARIZE.
-    pub fn take_summary(&mut self, args: &mut Arguments<'_, '_>, schema: &Schema) -> Result<(), CommandError> {
+    pub(crate) fn take_summary(&mut self, args: &mut Arguments<'_, '_>, schema: &Schema) -> Result<(), CommandError> {
         let invalid = |_| CommandError::coded("Bad arguments for SUMMARIZE");
         let fields = Fields::take(args, schema, invalid)?;
         let mut summary = Summary { fields, fragments_max: 3, fragment_words: 20, separator: b"... ".into() };
@@ -76,12 +76,12 @@ impl Markup {
     }
 
     /// Does HIGHLIGHT or SUMMARIZE apply to this TEXT field?
-    pub fn applies_to(&self, field: FieldId) -> bool {
+    pub(crate) fn applies_to(&self, field: FieldId) -> bool {
         self.highlight_of(field).is_some() || self.summary_of(field).is_some()
     }
 
     /// Applies highlighting and summarizing to a field's text. `words` are the indexed words of its document.
-    pub fn apply(
+    pub(crate) fn apply(
         &self,
         language: Language,
         field: FieldId,

@@ -113,7 +113,7 @@ impl Projection {
 
 impl Loaded {
     /// The text in a reply. None for null.
-    pub fn into_text(self) -> Option<Vec<u8>> {
+    pub(crate) fn into_text(self) -> Option<Vec<u8>> {
         match self {
             Loaded::Null => None,
             Loaded::Number(number) => Some(format_number(number).into_bytes()),
@@ -145,7 +145,7 @@ pub fn all_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8) -> Vec<(Vec<u8>
 }
 
 /// Like `all_fields`, without copies. Stops at the first error.
-pub fn visit_fields<E>(
+pub(crate) fn visit_fields<E>(
     entry: EntryRef<'_>,
     now_ms: i64,
     dialect: u8,
@@ -165,7 +165,7 @@ pub fn visit_fields<E>(
 }
 
 /// A number as RediSearch returns it: an integer in full, any other with 12 significant digits.
-pub fn format_number(number: f64) -> String {
+pub(crate) fn format_number(number: f64) -> String {
     let is_integer = number.fract() == 0.0 && number.abs() < i64::MAX as f64;
     if is_integer { (number as i64).to_string() } else { format_g(number, 12) }
 }

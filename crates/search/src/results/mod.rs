@@ -22,10 +22,10 @@ pub use row::Partial;
 /// The largest offset and the largest count of LIMIT.
 pub const RESULTS_MAX: usize = 1_000_000;
 /// The maximum number of bytes of keys, sort values and fields that one shard holds for a query.
-pub const RESULT_BYTES_MAX: usize = 256 << 20;
+pub(crate) const RESULT_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of arguments of RETURN.
-pub const RETURN_ARGUMENTS_MAX: usize = 4096;
+pub(crate) const RETURN_ARGUMENTS_MAX: usize = 4096;
 /// The maximum number of keys of INKEYS.
-pub const INKEYS_MAX: usize = 65_536;
+pub(crate) const INKEYS_MAX: usize = 65_536;
 /// The maximum number of FILTER and GEOFILTER options.
-pub const FILTERS_MAX: usize = 1024;
+pub(crate) const FILTERS_MAX: usize = 1024;

@@ -57,7 +57,7 @@ pub(super) struct Content(Vec<u8>);
 
 impl Row {
     /// The memory that counts toward the limit on results.
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         size_of::<Row>() + self.key.len() + self.position.rank.text().len() + self.content.size()
     }
 }
@@ -83,7 +83,7 @@ impl Ord for Row {
 }
 
 impl Position<'_> {
-    pub fn into_owned(self) -> Position<'static> {
+    pub(crate) fn into_owned(self) -> Position<'static> {
         let rank = match self.rank {
             Rank::Number(bits) => Rank::Number(bits),
             Rank::Ascending(text) => Rank::Ascending(text.into_owned().into()),
@@ -96,7 +96,7 @@ impl Position<'_> {
 
 impl<'a> Rank<'a> {
     #[inline]
-    pub fn of_number(number: f64, is_descending: bool) -> Rank<'a> {
+    pub(crate) fn of_number(number: f64, is_descending: bool) -> Rank<'a> {
         match number {
             _ if number.is_nan() => Rank::Missing,
             _ if is_descending => Rank::Number(!ordered_bits(number)),
@@ -105,19 +105,19 @@ impl<'a> Rank<'a> {
     }
 
     #[inline]
-    pub fn of_text(text: Cow<'a, [u8]>, is_descending: bool) -> Rank<'a> {
+    pub(crate) fn of_text(text: Cow<'a, [u8]>, is_descending: bool) -> Rank<'a> {
         if is_descending { Rank::Descending(Reverse(text)) } else { Rank::Ascending(text) }
     }
 
     /// The inverse of `of_number`.
-    pub fn number(&self, is_descending: bool) -> Option<f64> {
+    pub(crate) fn number(&self, is_descending: bool) -> Option<f64> {
         let &Rank::Number(bits) = self else { return None };
         let bits = if is_descending { !bits } else { bits };
         Some(f64::from_bits(if bits & SIGN_BIT == 0 { !bits } else { bits ^ SIGN_BIT }))
     }
 
     /// The sort value's text. Empty if the rank is a number or missing.
-    pub fn text(&self) -> &[u8] {
+    pub(crate) fn text(&self) -> &[u8] {
         match self {
             Rank::Ascending(text) | Rank::Descending(Reverse(text)) => text,
             Rank::Number(_) | Rank::Missing => b"",
@@ -127,7 +127,7 @@ impl<'a> Rank<'a> {
 
 impl Content {
     /// Appends a field. The caller limits the total size, so every length fits into four bytes.
-    pub fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
+    pub(crate) fn push(&mut self, name: &[u8], value: Option<&[u8]>) {
         for item in [Some(name), value] {
             self.0.extend(item.map_or(NULL_LEN, |bytes| bytes.len() as u32).to_le_bytes());
             self.0.extend(item.unwrap_or_default());
@@ -135,23 +135,23 @@ impl Content {
     }
 
     /// Copies the fields into an exactly sized allocation, and clears this buffer for the next row.
-    pub fn take(&mut self) -> Content {
+    pub(crate) fn take(&mut self) -> Content {
         let content = Content(self.0.clone());
         self.0.clear();
         content
     }
 
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.0.len()
     }
 
     /// The fields, up to the first malformed one.
-    pub fn fields(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut rest = &self.0[..];
         std::iter::from_fn(move || Some((take_item(&mut rest)??, take_item(&mut rest)?)))
     }
 
-    pub fn is_well_formed(&self) -> bool {
+    pub(crate) fn is_well_formed(&self) -> bool {
         let size =
             |(name, value): (&[u8], Option<&[u8]>)| 2 * size_of::<u32>() + name.len() + value.map_or(0, <[u8]>::len);
         self.fields().map(size).sum::<usize>() == self.size()

@@ -23,17 +23,17 @@ const ADMIT_NS: usize = 20;
 const KEEP_NS: usize = 250;
 
 /// The distances of a match, as in `Match::distances`.
-pub type Distances = SmallVec<[f64; 1]>;
+pub(crate) type Distances = SmallVec<[f64; 1]>;
 
 /// The best matches of the steps so far, without their content.
-pub struct Top {
+pub(crate) struct Top {
     limit: usize,
     rows: BTreeMap<Row, Distances>,
     bytes: usize,
 }
 
 /// The matches of one step that may be among the best.
-pub struct Batch<'a> {
+pub(crate) struct Batch<'a> {
     limit: usize,
     /// A match is a candidate only if it sorts before this position.
     cutoff: Option<Position<'a>>,
@@ -48,19 +48,19 @@ struct Candidate<'a> {
 }
 
 impl Top {
-    pub fn new(limit: usize) -> Top {
+    pub(crate) fn new(limit: usize) -> Top {
         Top { limit, rows: BTreeMap::new(), bytes: 0 }
     }
 
     /// An empty batch for the next step.
-    pub fn batch<'a>(&self) -> Batch<'a> {
+    pub(crate) fn batch<'a>(&self) -> Batch<'a> {
         let is_full = self.rows.len() >= self.limit;
         let worst = if is_full { self.rows.last_key_value() } else { None };
         Batch { limit: self.limit, cutoff: worst.map(|(row, _)| row.position.clone()), candidates: Vec::new() }
     }
 
     /// Keeps the best matches of a batch. The index must not have changed since they were offered.
-    pub fn absorb(&mut self, mut batch: Batch<'_>, index: &Index) -> Result<(), CommandError> {
+    pub(crate) fn absorb(&mut self, mut batch: Batch<'_>, index: &Index) -> Result<(), CommandError> {
         batch.prune();
         for Candidate { position, doc, score, distances } in batch.candidates {
             let row = Row {
@@ -81,19 +81,19 @@ impl Top {
         Ok(())
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Removes the best match.
-    pub fn pop(&mut self) -> Option<(Row, Distances)> {
+    pub(crate) fn pop(&mut self) -> Option<(Row, Distances)> {
         self.rows.pop_first()
     }
 }
 
 impl<'a> Batch<'a> {
     #[inline]
-    pub fn offer(&mut self, position: Position<'a>, found: &Match<'_>, budget: &mut Budget) {
+    pub(crate) fn offer(&mut self, position: Position<'a>, found: &Match<'_>, budget: &mut Budget) {
         budget.spend(OFFER_NS);
         if self.cutoff.as_ref().is_some_and(|cutoff| position >= *cutoff) {
             return;
@@ -119,6 +119,6 @@ impl<'a> Batch<'a> {
 }
 
 /// Fails if the rows of a query take too much memory.
-pub fn check_bytes(bytes: usize) -> Result<(), CommandError> {
+pub(crate) fn check_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, RESULT_BYTES_MAX, "bytes in the search result")
 }

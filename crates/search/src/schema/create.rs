@@ -26,11 +26,7 @@ impl Schema {
     }
 
     /// Returns the schema that results from FT.ALTER. `argv` holds the arguments after the index name.
-    pub fn altered(&self, argv: &[&[u8]]) -> Result<Schema, CommandError> {
-        self.altered_with(&mut Extension::default(), argv)
-    }
-
-    pub(crate) fn altered_with(&self, extension: &mut Extension, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
+    pub(crate) fn altered(&self, extension: &mut Extension, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
         check_size(argv)?;
         if take_keyword(&mut argv, "SKIPINITIALSCAN") {
             return Err(unsupported("SKIPINITIALSCAN in FT.ALTER"));
@@ -228,7 +224,7 @@ pub(super) mod tests {
     use crate::schema::{Algorithm, Element, FieldKind, Metric, VectorSpec};
 
     /// Generates random arguments of FT.CREATE, which may or may not be valid.
-    pub fn random_line(rng: &mut Rng) -> String {
+    pub(crate) fn random_line(rng: &mut Rng) -> String {
         let options = "ON JSON|ON hash|PREFIX 2 a: b:|PREFIX 0|LANGUAGE German|SCORE 0.25|SCORE 1e-30|SCORE_FIELD s\
             |STOPWORDS 0|STOPWORDS 3 b A a|SKIPINITIALSCAN|NOHL|PREFIX 99|SCORE";
         let names = "a|b|c|d|$.e[*] AS e|f AS g|weight|text|AS|AS AS text|SORTABLE AS AS|h AS SCHEMA|$[";
@@ -251,7 +247,7 @@ pub(super) mod tests {
     }
 
     fn alter(schema: &Schema, line: &str) -> Result<Schema, CommandError> {
-        schema.altered(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+        schema.altered(&mut Extension::default(), &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 
     #[test]
@@ -347,7 +343,11 @@ pub(super) mod tests {
             let older = Schema { fields: schema.fields[..1].to_vec(), ..schema.clone() };
             if schema.fields.len() > 1 {
                 let arguments = schema.alter_arguments(&older).unwrap();
-                assert_eq!(older.altered(&slices(&arguments)).as_ref(), Ok(&schema), "{line}");
+                assert_eq!(
+                    older.altered(&mut Extension::default(), &slices(&arguments)).as_ref(),
+                    Ok(&schema),
+                    "{line}"
+                );
                 assert_eq!(older.alter_arguments(&schema), None);
                 assert_eq!(schema.alter_arguments(&Schema { name: "other".into(), ..older }), None);
             }

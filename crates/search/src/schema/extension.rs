@@ -1,4 +1,4 @@
-//! The part of an index's definition that the released type `Schema` cannot hold.
+//! The part of an index's definition that is not in its `Schema`, whose encoding is part of the protocol between shards.
 
 use std::collections::BTreeMap;
 

@@ -81,7 +81,7 @@ impl Field {
     }
 
     /// Whether this is a TAG field with CASESENSITIVE.
-    pub fn is_case_sensitive(&self) -> bool {
+    pub(crate) fn is_case_sensitive(&self) -> bool {
         matches!(self.kind, FieldKind::Tag { is_case_sensitive: true, .. })
     }
 

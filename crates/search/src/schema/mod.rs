@@ -18,23 +18,23 @@ use super::arguments::{excerpt, keyword_of, lookup, unsupported};
 use crate::resp::CommandError;
 
 /// The maximum number of fields of an index.
-pub const FIELDS_MAX: usize = 1024;
+pub(crate) const FIELDS_MAX: usize = 1024;
 /// The maximum number of TEXT fields of an index.
-pub const TEXT_FIELDS_MAX: usize = 128;
+pub(crate) const TEXT_FIELDS_MAX: usize = 128;
 /// The maximum number of key prefixes of an index.
 pub const PREFIXES_MAX: usize = 1024;
 /// The maximum number of stop words of an index.
-pub const STOP_WORDS_MAX: usize = 1024;
+pub(crate) const STOP_WORDS_MAX: usize = 1024;
 /// The maximum number of bytes in the arguments that define an index.
-pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
+pub(crate) const DEFINITION_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of components of a vector.
 pub const DIM_MAX: usize = 32_768;
 /// The largest M of an HNSW field.
 pub const M_MAX: usize = 512;
 /// The largest EF_CONSTRUCTION of an HNSW field.
-pub const EF_CONSTRUCTION_MAX: usize = 4096;
+pub(crate) const EF_CONSTRUCTION_MAX: usize = 4096;
 /// The largest EF_RUNTIME of an HNSW field or a query.
-pub const EF_RUNTIME_MAX: usize = 1_000_000;
+pub(crate) const EF_RUNTIME_MAX: usize = 1_000_000;
 
 /// An index with its aliases, as it is saved and replicated.
 #[derive(Clone, Debug, PartialEq)]
@@ -247,7 +247,7 @@ impl FieldKind {
     }
 
     /// Is the type TEXT?
-    pub fn is_text(&self) -> bool {
+    pub(crate) fn is_text(&self) -> bool {
         matches!(self, FieldKind::Text { .. })
     }
 }

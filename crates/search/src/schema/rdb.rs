@@ -39,52 +39,52 @@ const VECTOR_BLOCK_SIZE: u64 = 1024;
 const LIST_ITEMS_MAX: usize = 4096;
 
 mod index_flag {
-    pub const TERM_OFFSETS: u64 = 0x1;
-    pub const FIELD_BITS: u64 = 0x2;
-    pub const STOP_WORDS: u64 = 0x8;
-    pub const FREQUENCIES: u64 = 0x10;
-    pub const BYTE_OFFSETS: u64 = 0x40;
-    pub const MAXTEXTFIELDS: u64 = 0x80;
-    pub const SYNONYMS: u64 = 0x100;
-    pub const TEMPORARY: u64 = 0x200;
-    pub const SKIPINITIALSCAN: u64 = 0x1000;
-    pub const FIELD_ALIASES: u64 = 0x4000;
-    pub const VECTORS: u64 = 0x8000;
-    pub const SUFFIX_TRIE: u64 = 0x10000;
-    pub const NON_EMPTY_FIELDS: u64 = 0x80000;
+    pub(crate) const TERM_OFFSETS: u64 = 0x1;
+    pub(crate) const FIELD_BITS: u64 = 0x2;
+    pub(crate) const STOP_WORDS: u64 = 0x8;
+    pub(crate) const FREQUENCIES: u64 = 0x10;
+    pub(crate) const BYTE_OFFSETS: u64 = 0x40;
+    pub(crate) const MAXTEXTFIELDS: u64 = 0x80;
+    pub(crate) const SYNONYMS: u64 = 0x100;
+    pub(crate) const TEMPORARY: u64 = 0x200;
+    pub(crate) const SKIPINITIALSCAN: u64 = 0x1000;
+    pub(crate) const FIELD_ALIASES: u64 = 0x4000;
+    pub(crate) const VECTORS: u64 = 0x8000;
+    pub(crate) const SUFFIX_TRIE: u64 = 0x10000;
+    pub(crate) const NON_EMPTY_FIELDS: u64 = 0x80000;
 }
 
 mod field_type {
-    pub const TEXT: u64 = 1;
-    pub const NUMERIC: u64 = 2;
-    pub const GEO: u64 = 4;
-    pub const TAG: u64 = 8;
-    pub const VECTOR: u64 = 16;
-    pub const GEOSHAPE: u64 = 32;
+    pub(crate) const TEXT: u64 = 1;
+    pub(crate) const NUMERIC: u64 = 2;
+    pub(crate) const GEO: u64 = 4;
+    pub(crate) const TAG: u64 = 8;
+    pub(crate) const VECTOR: u64 = 16;
+    pub(crate) const GEOSHAPE: u64 = 32;
 }
 
 mod field_option {
-    pub const SORTABLE: u64 = 0x1;
-    pub const NOSTEM: u64 = 0x2;
-    pub const NOINDEX: u64 = 0x4;
-    pub const PHONETIC: u64 = 0x8;
-    pub const UNF: u64 = 0x20;
-    pub const WITHSUFFIXTRIE: u64 = 0x40;
-    pub const INDEXEMPTY: u64 = 0x100;
-    pub const INDEXMISSING: u64 = 0x200;
+    pub(crate) const SORTABLE: u64 = 0x1;
+    pub(crate) const NOSTEM: u64 = 0x2;
+    pub(crate) const NOINDEX: u64 = 0x4;
+    pub(crate) const PHONETIC: u64 = 0x8;
+    pub(crate) const UNF: u64 = 0x20;
+    pub(crate) const WITHSUFFIXTRIE: u64 = 0x40;
+    pub(crate) const INDEXEMPTY: u64 = 0x100;
+    pub(crate) const INDEXMISSING: u64 = 0x200;
 }
 
 mod tag_flag {
-    pub const CASESENSITIVE: u64 = 1;
-    pub const DEFAULT: u64 = 6;
+    pub(crate) const CASESENSITIVE: u64 = 1;
+    pub(crate) const DEFAULT: u64 = 6;
 }
 
 mod algorithm {
-    pub const FLAT: u64 = 0;
-    pub const HNSW: u64 = 1;
+    pub(crate) const FLAT: u64 = 0;
+    pub(crate) const HNSW: u64 = 1;
     /// The tiered vector algorithm, which wraps another algorithm.
-    pub const TIERED: u64 = 2;
-    pub const SVS_VAMANA: u64 = 3;
+    pub(crate) const TIERED: u64 = 2;
+    pub(crate) const SVS_VAMANA: u64 = 3;
 }
 
 /// Reads one index, and records the features that Russet lacks.

@@ -139,16 +139,6 @@ fn role_file_text(role: &User) -> Vec<u8> {
     [role.name.clone(), role.permissions_text(Selector::quoted_text)].concat()
 }
 
-/// Like `config_lines`, for the `role` lines.
-pub fn role_config_lines(acl: &Acl) -> Vec<Vec<u8>> {
-    acl.roles.values().map(role_config_line).collect()
-}
-
-/// The `user` lines of a configuration file for these users, each without the word `user`.
-pub fn config_lines(acl: &Acl) -> Vec<Vec<u8>> {
-    acl.users().map(user_config_line).collect()
-}
-
 pub(crate) fn role_config_line(role: &User) -> Vec<u8> {
     as_arguments(&role_file_text(role))
 }

@@ -10,7 +10,7 @@ use super::{Acl, NewChannels, User};
 ///
 /// # Errors
 /// If the name is invalid.
-pub fn new_role(name: &[u8], catalog: &Catalog, new: NewChannels) -> Result<User, String> {
+pub(crate) fn new_role(name: &[u8], catalog: &Catalog, new: NewChannels) -> Result<User, String> {
     let is_valid = !name.is_empty() && name.iter().all(|byte| byte.is_ascii_graphic() && !b",\"'\\".contains(byte));
     let role = is_valid.then(|| User::new(name, catalog, new));
     role.ok_or_else(|| "Role names must be printable ASCII without spaces, commas, quotes or backslashes".to_owned())
@@ -20,7 +20,7 @@ pub fn new_role(name: &[u8], catalog: &Catalog, new: NewChannels) -> Result<User
 ///
 /// # Errors
 /// The first rule that is invalid, or applies only to users.
-pub fn parse_role(mut role: User, words: &[&[u8]], catalog: &Catalog, new: NewChannels) -> Result<User, String> {
+pub(crate) fn parse_role(mut role: User, words: &[&[u8]], catalog: &Catalog, new: NewChannels) -> Result<User, String> {
     const OF_USERS: [&str; 8] =
         ["on", "off", "nopass", "resetpass", "reset", "resetroles", "sanitize-payload", "skip-sanitize-payload"];
     for rule in rules::merge(words).map_err(|error| error.text())? {

@@ -75,7 +75,7 @@ impl Selector {
     }
 
     /// Grants or revokes all commands.
-    pub fn set_all_commands(&mut self, grant: Grant) {
+    pub(crate) fn set_all_commands(&mut self, grant: Grant) {
         let allow = grant == Grant::Allow;
         self.allowed.fill(if allow { u64::MAX } else { 0 });
         self.all_commands = allow;
@@ -113,7 +113,7 @@ impl Selector {
     }
 
     /// Grants or revokes all commands of a category.
-    pub fn set_category(&mut self, catalog: &Catalog, category: Categories, name: &str, grant: Grant) {
+    pub(crate) fn set_category(&mut self, catalog: &Catalog, category: Categories, name: &str, grant: Grant) {
         for (number, entry) in catalog.iter() {
             if entry.categories.has(category) {
                 self.set_with_subcommands(catalog, number, grant);
@@ -123,7 +123,7 @@ impl Selector {
     }
 
     /// Allows a command with this first argument.
-    pub fn allow_first_arg(&mut self, catalog: &Catalog, number: u16, arg: &str) {
+    pub(crate) fn allow_first_arg(&mut self, catalog: &Catalog, number: u16, arg: &str) {
         let args = self.first_args.entry(number).or_default();
         if !args.iter().any(|known| known.eq_ignore_ascii_case(arg)) {
             args.push(arg.to_owned());
@@ -158,13 +158,13 @@ impl Selector {
     }
 
     /// Allows all keys.
-    pub fn set_all_keys(&mut self) {
+    pub(crate) fn set_all_keys(&mut self) {
         self.keys.clear();
         self.all_keys = true;
     }
 
     /// Allows no key.
-    pub fn reset_keys(&mut self) {
+    pub(crate) fn reset_keys(&mut self) {
         self.keys.clear();
         self.all_keys = false;
     }
@@ -176,7 +176,7 @@ impl Selector {
 
     /// Allows access to keys that match `pattern`. If the pattern is already present, the two kinds of access are
     /// merged.
-    pub fn add_keys(&mut self, pattern: &[u8], access: KeyAccess) {
+    pub(crate) fn add_keys(&mut self, pattern: &[u8], access: KeyAccess) {
         match self.keys.iter_mut().find(|known| known.pattern == pattern) {
             Some(known) => {
                 known.access.reads |= access.reads;
@@ -228,24 +228,24 @@ impl Selector {
     }
 
     /// Allows all channels.
-    pub fn set_all_channels(&mut self) {
+    pub(crate) fn set_all_channels(&mut self) {
         self.channels.clear();
         self.all_channels = true;
     }
 
     /// Allows no channel.
-    pub fn reset_channels(&mut self) {
+    pub(crate) fn reset_channels(&mut self) {
         self.channels.clear();
         self.all_channels = false;
     }
 
     /// Whether the selector allows all channels.
-    pub fn has_all_channels(&self) -> bool {
+    pub(crate) fn has_all_channels(&self) -> bool {
         self.all_channels
     }
 
     /// Allows channels of this pattern.
-    pub fn add_channels(&mut self, pattern: &[u8]) {
+    pub(crate) fn add_channels(&mut self, pattern: &[u8]) {
         if !self.channels.iter().any(|known| known == pattern) {
             self.channels.push(pattern.to_vec());
         }
@@ -265,7 +265,7 @@ impl Selector {
     }
 
     /// Restricts the selector to these databases. `None` removes the restriction.
-    pub fn set_dbs(&mut self, dbs: Option<BTreeSet<i64>>) {
+    pub(crate) fn set_dbs(&mut self, dbs: Option<BTreeSet<i64>>) {
         self.dbs = dbs;
     }
 
@@ -360,7 +360,7 @@ impl Selector {
     }
 
     /// Like `text`, but quotes words that would close the enclosing parentheses or be parsed as quoted.
-    pub fn quoted_text(&self) -> Vec<u8> {
+    pub(crate) fn quoted_text(&self) -> Vec<u8> {
         let text = self.text();
         let words = text.split(|&byte| byte == b' ').map(|word| {
             let is_plain = !word.ends_with(b")") && !word.iter().any(|byte| matches!(byte, b'"' | b'\''));

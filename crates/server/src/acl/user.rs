@@ -66,7 +66,7 @@ impl User {
     }
 
     /// Replaces all of the user's passwords with this one. An empty password means `nopass`.
-    pub fn set_only_password(&mut self, password: &[u8]) {
+    pub(crate) fn set_only_password(&mut self, password: &[u8]) {
         self.passwords.clear();
         self.no_password = password.is_empty();
         if !password.is_empty() {

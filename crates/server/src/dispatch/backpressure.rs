@@ -159,7 +159,7 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
 }
 
 /// Lets the delayed writers try again.
-pub fn resume_writers(clients: &mut Clients, memory: &mut Memory, unblocked: &mut Vec<ClientId>) {
+pub(crate) fn resume_writers(clients: &mut Clients, memory: &mut Memory, unblocked: &mut Vec<ClientId>) {
     for id in std::mem::take(&mut memory.delayed) {
         if let Some(client) = clients.get_mut(id) {
             client.flags = client.flags.without(ClientFlags::DELAYED.or(ClientFlags::PAUSED));

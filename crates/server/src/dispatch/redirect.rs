@@ -396,7 +396,7 @@ pub(super) fn check_call(
 }
 
 /// After a cluster change, unblocks and redirects the clients whose keys are now served by another node.
-pub fn redirect_blocked(server: &mut Server) {
+pub(crate) fn redirect_blocked(server: &mut Server) {
     for id in server.clients.ids() {
         let blocked = server.clients.get(id).and_then(|client| client.blocked.as_ref());
         let Some(request) =

@@ -54,7 +54,7 @@ pub fn add_library(server: &mut Server, code: &[u8], replace: bool) -> Result<Ve
 ///
 /// # Errors
 /// If the library cannot be added.
-pub fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExisting) -> Result<(), String> {
+pub(crate) fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExisting) -> Result<(), String> {
     add_library(server, code, on_existing == OnExisting::Replace).map(drop)
 }
 

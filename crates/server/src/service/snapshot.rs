@@ -200,7 +200,6 @@ pub(super) fn start(
     }
     cx.persistence.running = Some(Running {
         // This field is unused.
-        last_sign: (0, 0),
         snapshot,
         purpose,
         started: cx.now.mono,

@@ -5,19 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::{Server, exposure, external_users, next_start};
 use crate::config::file::is_toml;
-use crate::config::rewrite::{Extent, Owned, rewrite_file_from};
+use crate::config::rewrite::{Extent, Owned, rewrite_file};
 use crate::config::rewrite_plan::{Changes as ConfigChanges, RewritePlan, SentinelSettings};
 use crate::config::source_lines::{LineSource, SourceLine, config_of};
 use crate::config::{Config, Text};
 
 /// Reads the configuration's files again. An operator may edit them while the server runs.
-///
-/// The released type `Metrics` stores the source, and must keep all its auto traits.
-pub trait ConfigSource: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+pub trait ConfigSource: Debug {
     /// The lines that a start would read if the main file had this content.
     fn read(&self, main_file: &[u8]) -> Vec<SourceLine>;
     /// The absolute working directory of a start that has read a main file with this content, but no options yet.
@@ -98,9 +95,9 @@ pub fn new_content(
     let rewrite = |server: &Server, plan: &RewritePlan, owned: &[Owned<'_>]| match &server.config_origin.rewrite {
         Some(state) => {
             let dir_after = |lines: &[u8]| state.source.dir_after(lines);
-            rewrite_file_from(Some(&dir_after), plan, &path, old, &running.config, owned, extent)
+            rewrite_file(Some(&dir_after), plan, &path, old, &running.config, owned, extent)
         }
-        None => rewrite_file_from(None, plan, &path, old, &running.config, owned, extent),
+        None => rewrite_file(None, plan, &path, old, &running.config, owned, extent),
     };
     let mut lines = Vec::new();
     let mut plan = RewritePlan::default();

@@ -126,7 +126,7 @@ pub struct Memory {
 }
 
 /// The accounts that grow with writes, and delay writers instead of discarding anything.
-pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
+pub(crate) const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
 
 /// The state of one account of `BACKLOGGED`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -324,7 +324,7 @@ impl Server {
     }
 
     /// Measures the memory, and computes its limits.
-    pub fn memory_budget(&self) -> Budget {
+    pub(crate) fn memory_budget(&self) -> Budget {
         let usage = self.memory_usage();
         // The backlog is the part of the replication log's memory that `repl-backlog-size` covers.
         let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);

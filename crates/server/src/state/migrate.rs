@@ -101,7 +101,7 @@ impl InFlight {
     }
 
     /// Unlocks a key, if this transfer holds its lock.
-    pub fn unlock(&mut self, db: DbIndex, key: &[u8], transfer: u64) {
+    pub(crate) fn unlock(&mut self, db: DbIndex, key: &[u8], transfer: u64) {
         let place = (key.to_vec(), db);
         if self.0.get(&place) == Some(&transfer) {
             self.0.remove(&place);

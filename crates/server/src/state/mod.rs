@@ -182,8 +182,6 @@ pub struct Eviction {
     /// As long as the allocator's total is at most this value, the dataset is known to be within its limit. Every turn
     /// resets the value to the dataset's limit, because working memory may have been freed.
     pub safe_below: usize,
-    /// Unused. Messages about evicted keys are accounted as working memory.
-    pub told_bytes: usize,
     /// Bytes in use if eviction last stopped above `maxmemory` although more keys could be evicted; 0 otherwise.
     pub left_over: usize,
     /// Since when memory has been above `maxmemory` although more keys could be evicted.
@@ -349,7 +347,7 @@ pub struct Server {
 impl Server {
     /// Stops executing requests, either because the final save is done or because the data is incomplete. Replies that
     /// are already buffered are still sent, and then the connections close.
-    pub fn stop_serving(&mut self) {
+    pub(crate) fn stop_serving(&mut self) {
         self.shutdown.is_over = true;
         for id in self.clients.ids() {
             if let Some(client) = self.clients.get_mut(id) {
@@ -393,7 +391,7 @@ impl Server {
     }
 
     /// Holds back a client's output from `position` on until `epoch` is released.
-    pub fn hold_output(&mut self, index: ClientIndex, position: u64, epoch: CommitEpoch) {
+    pub(crate) fn hold_output(&mut self, index: ClientIndex, position: u64, epoch: CommitEpoch) {
         debug_assert!(epoch <= self.propagation.epoch(), "a reply waits for no future epoch");
         let Some(client) = self.clients.at(index) else { return };
         if client.holds.is_empty() {
@@ -405,7 +403,7 @@ impl Server {
     }
 
     /// If any output after `position` is held back, holds back everything from `position` on.
-    pub fn hold_whole(&mut self, index: ClientIndex, position: u64) {
+    pub(crate) fn hold_whole(&mut self, index: ClientIndex, position: u64) {
         let Some(client) = self.clients.at(index) else { return };
         if let Some(hold) = client.holds.iter_mut().find(|(at, _)| *at >= position) {
             hold.0 = position;
@@ -415,7 +413,7 @@ impl Server {
     /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides expired keys until its master
     /// deletes them. They are also hidden, not deleted, while writes are paused and in `import-mode`. During loading,
     /// commands see them as if they had no expiry.
-    pub fn update_write_restrictions(&mut self) {
+    pub(crate) fn update_write_restrictions(&mut self) {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
         }

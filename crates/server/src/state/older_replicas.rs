@@ -40,7 +40,7 @@ impl OlderReplicas {
     ///
     /// # Errors
     /// If a replica lacks the feature. The write would cost this master that replica.
-    pub fn check(&self, feature: Feature, subject: &str) -> Result<(), CommandError> {
+    pub(crate) fn check(&self, feature: Feature, subject: &str) -> Result<(), CommandError> {
         let Some(replica) = self.known.values().find(|replica| replica.missing.contains(feature)) else {
             return Ok(());
         };
@@ -54,7 +54,7 @@ impl OlderReplicas {
         Err(CommandError::err(message))
     }
 
-    pub fn record_lockout(&mut self, lockout: Lockout) {
+    pub(crate) fn record_lockout(&mut self, lockout: Lockout) {
         self.forget_lockout(&lockout.ip, lockout.port);
         if self.lockouts.len() == LOCKOUTS_MAX {
             self.lockouts.pop_front();
@@ -62,7 +62,7 @@ impl OlderReplicas {
         self.lockouts.push_back(lockout);
     }
 
-    pub fn forget_lockout(&mut self, ip: &str, port: u16) {
+    pub(crate) fn forget_lockout(&mut self, ip: &str, port: u16) {
         self.lockouts.retain(|lockout| lockout.ip != ip || lockout.port != port);
     }
 }

@@ -84,7 +84,7 @@ pub struct Run<'a> {
 
 impl Run<'_> {
     /// Do all listeners get all commands?
-    pub fn is_for_all(&self) -> bool {
+    pub(crate) fn is_for_all(&self) -> bool {
         self.marks.is_empty()
     }
 
@@ -96,7 +96,7 @@ impl Run<'_> {
     }
 
     /// The parts that this listener gets, in order.
-    pub fn parts_for(&self, listener: Listeners) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn parts_for(&self, listener: Listeners) -> impl Iterator<Item = &[u8]> {
         self.parts().filter(move |(of, _)| *of == Listeners::All || *of == listener).map(|(_, part)| part)
     }
 }
@@ -329,7 +329,7 @@ impl Propagation {
     }
 
     /// Makes the next command begin with a SELECT, because a new listener starts reading there.
-    pub fn forget_selected(&mut self) {
+    pub(crate) fn forget_selected(&mut self) {
         self.selected = None;
     }
 
@@ -352,7 +352,7 @@ impl Propagation {
 
     /// Opens a unit: the commands until `end_unit` must be applied atomically.
     #[inline]
-    pub fn begin_unit(&mut self) {
+    pub(crate) fn begin_unit(&mut self) {
         self.unit = Some(Unit { start: self.bytes.len(), count: 0, selected: self.selected });
     }
 
@@ -367,17 +367,17 @@ impl Propagation {
 
     /// Suspends the open unit and returns it, so that it can be resumed in a later turn. No command may be buffered
     /// until then.
-    pub fn suspend_unit(&mut self) -> Option<Unit> {
+    pub(crate) fn suspend_unit(&mut self) -> Option<Unit> {
         self.unit.take()
     }
 
     /// Continues a unit that `suspend_unit` returned.
-    pub fn resume_unit(&mut self, unit: Option<Unit>) {
+    pub(crate) fn resume_unit(&mut self, unit: Option<Unit>) {
         self.unit = unit;
     }
 
     /// Drops the commands of a unit that `suspend_unit` returned.
-    pub fn discard_unit(&mut self, unit: Option<Unit>) {
+    pub(crate) fn discard_unit(&mut self, unit: Option<Unit>) {
         if let Some(unit) = unit {
             self.bytes.truncate(unit.start);
             self.marks.retain(|(at, _)| *at < unit.start);
@@ -386,7 +386,7 @@ impl Propagation {
     }
 
     /// Whether a unit with at least one command is open. Flushing the buffer now would split that transaction.
-    pub fn is_within_unit(&self) -> bool {
+    pub(crate) fn is_within_unit(&self) -> bool {
         matches!(self.unit, Some(Unit { count: 1.., .. }))
     }
 
@@ -397,7 +397,7 @@ impl Propagation {
     }
 
     /// The offset at the end of the last turn.
-    pub fn ended_at(&self) -> PropagationOffset {
+    pub(crate) fn ended_at(&self) -> PropagationOffset {
         PropagationOffset(self.offset)
     }
 

@@ -241,7 +241,7 @@ impl Freeing {
 
 impl Server {
     /// A fresh Lua state. None if there is no memory for it.
-    pub fn new_engine(&mut self, kind: Kind) -> Option<Box<Engine>> {
+    pub(crate) fn new_engine(&mut self, kind: Kind) -> Option<Box<Engine>> {
         self.scripting.new_engine(kind, self.memory.process_limit)
     }
 

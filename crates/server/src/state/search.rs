@@ -169,7 +169,7 @@ impl MigrationHolds {
     }
 
     /// Must a migration command that arrives now wait?
-    pub fn postpones(&mut self) -> bool {
+    pub(crate) fn postpones(&mut self) -> bool {
         if self.awaited.is_empty() && !self.is_open {
             self.awaited.clone_from(&self.all);
         }
@@ -177,7 +177,7 @@ impl MigrationHolds {
     }
 
     /// Forgets the holds that have been dropped. Returns whether postponed commands can resume.
-    pub fn remove_dropped(&mut self) -> bool {
+    pub(crate) fn remove_dropped(&mut self) -> bool {
         let was_awaited = !self.awaited.is_empty();
         for holds in [&mut self.all, &mut self.awaited] {
             holds.retain(|hold| hold.strong_count() > 0);

@@ -251,7 +251,7 @@ impl Task {
     }
 
     /// Must the client read before serialization continues?
-    pub fn is_ahead_by(&self, window_bytes: usize) -> bool {
+    pub(crate) fn is_ahead_by(&self, window_bytes: usize) -> bool {
         self.is_paced && self.buffered_bytes >= window_bytes
     }
 

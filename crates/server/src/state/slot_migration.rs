@@ -111,7 +111,7 @@ pub struct SlotMigration {
 
 impl SlotMigration {
     /// Is this a task that waits to be retried?
-    pub fn is_failed_task(&self) -> bool {
+    pub(crate) fn is_failed_task(&self) -> bool {
         self.state == MoveState::Failed && self.retries.is_some()
     }
 
@@ -413,7 +413,7 @@ impl SlotMigrations {
 
     /// Records a finished migration. At most `most` entries are kept: the oldest are dropped, except tasks that will be
     /// retried.
-    pub fn note_ended(&mut self, about: SlotMigration, most: usize) {
+    pub(crate) fn note_ended(&mut self, about: SlotMigration, most: usize) {
         *self.ended_exports.entry(about.state.name()).or_default() += u64::from(!about.is_import);
         self.ended.push_front(about);
         let older = self.ended.split_off(most.min(self.ended.len()));

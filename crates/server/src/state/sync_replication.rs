@@ -238,7 +238,7 @@ impl Stats {
         self.latencies[0].record(latency_us.saturating_mul(1000));
     }
 
-    pub fn begin_period_if_due(&mut self, now: MonoTime) {
+    pub(crate) fn begin_period_if_due(&mut self, now: MonoTime) {
         if now.since(self.period_began_at) >= LATENCY_PERIOD_US {
             self.period_began_at = now;
             self.latencies[1] = std::mem::take(&mut self.latencies[0]);

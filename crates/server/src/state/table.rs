@@ -219,7 +219,7 @@ impl CommandTable {
 
     /// Mutable access to a command's entry, for updating its counters.
     #[inline]
-    pub fn entry_mut(&mut self, id: CommandId) -> &mut CommandEntry {
+    pub(crate) fn entry_mut(&mut self, id: CommandId) -> &mut CommandEntry {
         &mut self.entries[usize::from(id.0)]
     }
 
@@ -253,7 +253,7 @@ impl CommandTable {
     }
 
     /// Removes the histograms of all commands.
-    pub fn forget_histograms(&mut self) {
+    pub(crate) fn forget_histograms(&mut self) {
         for entry in &mut self.entries {
             entry.stats.histogram = None;
         }

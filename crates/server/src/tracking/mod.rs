@@ -116,7 +116,7 @@ impl Tracking {
     }
 
     /// Like `note_read`, but removes disconnected clients from the key's list of readers before that list has to grow.
-    pub fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
+    pub(crate) fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
         let place = self.sort_key(key);
         let readers = self.keys.entry(place).or_default();
         if readers.is_empty() {
@@ -165,7 +165,7 @@ impl Tracking {
     }
 
     /// Removes and returns the readers of a changed key, for invalidation.
-    pub fn take_readers(&mut self, key: &[u8]) -> Vec<Reader> {
+    pub(crate) fn take_readers(&mut self, key: &[u8]) -> Vec<Reader> {
         if self.keys.is_empty() {
             return Vec::new();
         }
@@ -177,7 +177,7 @@ impl Tracking {
     }
 
     /// Evicts a random key if there are more than `max`. Returns it with the readers to notify.
-    pub fn take_any_beyond(&mut self, max: usize, rng: &mut Rng) -> Option<(Vec<u8>, Vec<Reader>)> {
+    pub(crate) fn take_any_beyond(&mut self, max: usize, rng: &mut Rng) -> Option<(Vec<u8>, Vec<Reader>)> {
         if self.keys.len() <= max {
             return None;
         }
@@ -198,12 +198,12 @@ impl Tracking {
     }
 
     /// The memory of a client's prefix: its entry and reader set here, and the client's own copy.
-    pub fn prefix_bytes(prefix: &[u8]) -> usize {
+    pub(crate) fn prefix_bytes(prefix: &[u8]) -> usize {
         2 * (size_of::<Vec<u8>>() + prefix.len()) + size_of::<Prefix>() + READERS_BYTES
     }
 
     /// Subscribes a client to invalidations for this prefix.
-    pub fn add_prefix(&mut self, prefix: &[u8], reader: Reader) {
+    pub(crate) fn add_prefix(&mut self, prefix: &[u8], reader: Reader) {
         if !self.prefixes.contains_key(prefix) {
             *self.lengths.entry(prefix.len()).or_default() += 1;
         }
@@ -211,7 +211,7 @@ impl Tracking {
     }
 
     /// Unsubscribes a client from a prefix.
-    pub fn remove_prefix(&mut self, prefix: &[u8], reader: Reader) {
+    pub(crate) fn remove_prefix(&mut self, prefix: &[u8], reader: Reader) {
         let Some(known) = self.prefixes.get_mut(prefix) else { return };
         known.readers.remove(&reader);
         if !known.readers.is_empty() {

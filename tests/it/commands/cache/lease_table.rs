@@ -22,7 +22,7 @@ fn a_migrated_slot_is_invalid_at_once_and_swept_in_slices() {
     keyspace.db(DB).set_absent(b"other", LATER);
     keyspace.leases.invalidate_slot(Slot::of_key(b"tag"));
     assert!(keyspace.db(DB).fallback(b"{tag}1", NOW).is_none());
-    let token = keyspace.db(DB).grant_lease(b"{tag}1", LATER);
+    let token = keyspace.db(DB).grant_lease(0, b"{tag}1", LATER);
     assert!(keyspace.expire_leases(NOW, 10));
     assert_eq!(keyspace.leases.fallback_count(), 990);
     while keyspace.expire_leases(NOW, 10) {
@@ -39,7 +39,7 @@ fn a_key_does_not_see_the_record_of_another_key_with_its_hash() {
     let other = b"b".to_vec();
     keyspace.know_key(&other, keyspace.key_hasher().hash(b"a"));
     assert!(keyspace.db(DB).fallback(&other, NOW).is_none());
-    keyspace.db(DB).grant_lease(&other, LATER);
+    keyspace.db(DB).grant_lease(0, &other, LATER);
     assert!(keyspace.db(DB).fallback(&other, NOW).is_none());
     assert!(!keyspace.db(DB).is_leased(b"a", NOW));
 }

@@ -130,7 +130,7 @@ impl<'a> Shard<'a> {
 impl<'a> Layout<'a> {
     /// The hosts or zones whose loss would stop a shard or the whole cluster. A layout survives a loss if a majority of
     /// the masters remains, and a candidate for every lost master. Unreachable nodes count as already lost.
-    pub fn outages(&self, domain: Domain) -> Vec<Outage<'a>> {
+    pub(crate) fn outages(&self, domain: Domain) -> Vec<Outage<'a>> {
         self.names(domain).into_iter().filter_map(|lost| self.outage(domain, lost)).collect()
     }
 
@@ -161,14 +161,14 @@ impl<'a> Layout<'a> {
     }
 
     /// The hosts or zones without which the other masters are no majority, each with its number of masters.
-    pub fn crowded(&self, domain: Domain) -> BTreeMap<&'a str, usize> {
+    pub(crate) fn crowded(&self, domain: Domain) -> BTreeMap<&'a str, usize> {
         let mut counts = self.master_counts(domain);
         counts.retain(|_, count| !self.is_majority(self.shards.len() - *count));
         counts
     }
 
     /// Would evenly spread masters keep their majority after each loss?
-    pub fn can_keep_majority(&self, domain: Domain) -> bool {
+    pub(crate) fn can_keep_majority(&self, domain: Domain) -> bool {
         let largest_share = self.shards.len().div_ceil(self.names(domain).len().max(1));
         self.is_majority(self.shards.len() - largest_share)
     }

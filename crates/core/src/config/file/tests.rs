@@ -2,6 +2,7 @@ use super::*;
 use crate::base::glob::{Case, is_match};
 use crate::base::rng::Rng;
 use crate::config::rewrite::{Extent, rewrite_file};
+use crate::config::rewrite_plan::RewritePlan;
 use crate::config::{DIRECTIVES, Flags, SavePoint, SavePoints, Text};
 use std::collections::BTreeMap;
 
@@ -246,7 +247,8 @@ fn windows_text_encodings_are_read_or_named_in_the_error() {
     // CONFIG REWRITE changes the line after the byte-order mark in place.
     let changed = Config { port: 2, ..Config::default() };
     for (path, old, new) in [("a", "\u{feff}port 1\n", "port 2\n"), ("a.toml", "\u{feff}port = 1\n", "port = 2\n")] {
-        let rewritten = rewrite_file(path.as_bytes(), old.as_bytes(), &changed, &[], Extent::Needed);
+        let rewritten =
+            rewrite_file(None, &RewritePlan::default(), path.as_bytes(), old.as_bytes(), &changed, &[], Extent::Needed);
         assert_eq!(rewritten.as_deref(), Ok(new.as_bytes()), "{path}");
     }
 }
@@ -351,7 +353,8 @@ fn random_input_never_panics() {
             let changed = Config { maxclients: 77, save: Config::default().save, ..loaded.config.clone() };
             let old = files.files.get(path.as_bytes()).cloned().unwrap_or_default();
             for (config, old, extent) in [(&loaded.config, &[][..], Extent::All), (&changed, &old, Extent::Needed)] {
-                let Ok(new) = rewrite_file(path.as_bytes(), old, config, &[], extent) else {
+                let Ok(new) = rewrite_file(None, &RewritePlan::default(), path.as_bytes(), old, config, &[], extent)
+                else {
                     panic!("what was read from this file can be written to it: {old:?}");
                 };
                 files.files.insert(path.into(), new);

@@ -119,10 +119,10 @@ unsafe impl Sync for Cell {}
 
 impl Cell {
     /// No element.
-    pub const EMPTY: Cell = Cell { word: std::ptr::null_mut(), owns: PhantomData };
+    pub(crate) const EMPTY: Cell = Cell { word: std::ptr::null_mut(), owns: PhantomData };
 
     /// An element of this text, which has at most `TEXT_BYTES_MAX` bytes.
-    pub fn new(text: &[u8]) -> Cell {
+    pub(crate) fn new(text: &[u8]) -> Cell {
         if let Some(number) = parse_i64(text).filter(|number| (-INT_LIMIT..INT_LIMIT).contains(number)) {
             return Cell::of_bits((number as u64 as usize) << 2 | INT);
         }
@@ -160,7 +160,7 @@ impl Cell {
 
     /// Is there no element?
     #[inline]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.word.is_null()
     }
 
@@ -179,7 +179,7 @@ impl Cell {
 
     /// Decodes the cell's element. None if the cell is empty.
     #[inline]
-    pub fn read(&self) -> Option<Item<'_>> {
+    pub(crate) fn read(&self) -> Option<Item<'_>> {
         let bits = self.word.addr();
         Some(match bits & KIND {
             INT => Item::Int(bits as i64 >> 2),
@@ -199,12 +199,12 @@ impl Cell {
     }
 
     /// The size of the cell's heap allocation, if it has one.
-    pub fn heap_bytes(&self) -> Option<usize> {
+    pub(crate) fn heap_bytes(&self) -> Option<usize> {
         self.long_len().map(|len| layout(len).size())
     }
 
     /// Defragments a heap-allocated string, unless it is shared.
-    pub fn relocate(&mut self, mover: &mut Mover) {
+    pub(crate) fn relocate(&mut self, mover: &mut Mover) {
         if self.head().is_none_or(|head| head.refs.load(Ordering::Acquire) != 1) {
             return;
         }

@@ -260,7 +260,7 @@ impl Array {
     }
 
     /// Keeps only the elements at these indexes, and renumbers them from 0 in the given order.
-    pub fn keep_only(&mut self, indexes: impl Iterator<Item = u64>, limits: SliceLimits) {
+    pub(crate) fn keep_only(&mut self, indexes: impl Iterator<Item = u64>, limits: SliceLimits) {
         let mut kept = Array::new(self.slice_size);
         for index in indexes {
             let (number, place) = self.slice_and_offset(index);

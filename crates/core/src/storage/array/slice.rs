@@ -28,11 +28,11 @@ pub(super) enum Slice {
 }
 
 impl Slice {
-    pub fn new() -> Slice {
+    pub(crate) fn new() -> Slice {
         Slice::Sparse(Vec::new())
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Slice::Sparse(items) => items.len(),
             Slice::Dense { used, .. } => *used,
@@ -40,7 +40,7 @@ impl Slice {
     }
 
     /// The offset of the last element.
-    pub fn last(&self) -> Option<usize> {
+    pub(crate) fn last(&self) -> Option<usize> {
         match self {
             Slice::Sparse(items) => items.last().map(|(place, _)| usize::from(*place)),
             Slice::Dense { start, cells, .. } => cells.iter().rposition(|cell| !cell.is_empty()).map(|at| start + at),
@@ -48,7 +48,7 @@ impl Slice {
     }
 
     #[inline]
-    pub fn get(&self, place: usize) -> Option<&Cell> {
+    pub(crate) fn get(&self, place: usize) -> Option<&Cell> {
         match self {
             Slice::Sparse(items) => {
                 let at = items.binary_search_by_key(&place, |item| usize::from(item.0)).ok()?;
@@ -59,7 +59,7 @@ impl Slice {
     }
 
     /// Stores an element at an offset in a slice of `size` cells. Returns the previous element.
-    pub fn set(&mut self, place: usize, cell: Cell, size: usize, limits: SliceLimits) -> Option<Cell> {
+    pub(crate) fn set(&mut self, place: usize, cell: Cell, size: usize, limits: SliceLimits) -> Option<Cell> {
         if let Slice::Sparse(items) = self {
             match items.binary_search_by_key(&place, |item| usize::from(item.0)) {
                 Ok(at) => return Some(std::mem::replace(&mut items[at].1, cell)),
@@ -85,7 +85,7 @@ impl Slice {
     }
 
     /// Removes and returns the element at an offset.
-    pub fn remove(&mut self, place: usize, limits: SliceLimits) -> Option<Cell> {
+    pub(crate) fn remove(&mut self, place: usize, limits: SliceLimits) -> Option<Cell> {
         let old = match self {
             Slice::Sparse(items) => {
                 let at = items.binary_search_by_key(&place, |item| usize::from(item.0)).ok()?;
@@ -104,7 +104,12 @@ impl Slice {
     }
 
     /// Removes the elements at these offsets, passing each to `gone`.
-    pub fn remove_range(&mut self, places: RangeInclusive<usize>, limits: SliceLimits, mut gone: impl FnMut(&Cell)) {
+    pub(crate) fn remove_range(
+        &mut self,
+        places: RangeInclusive<usize>,
+        limits: SliceLimits,
+        mut gone: impl FnMut(&Cell),
+    ) {
         match self {
             Slice::Sparse(items) => items.retain(|(place, cell)| {
                 let stays = !places.contains(&usize::from(*place));
@@ -129,7 +134,7 @@ impl Slice {
     }
 
     /// The cells at these offsets, including the empty cells of a dense slice.
-    pub fn range(&self, places: RangeInclusive<usize>) -> Run<'_> {
+    pub(crate) fn range(&self, places: RangeInclusive<usize>) -> Run<'_> {
         match self {
             Slice::Sparse(items) => {
                 let from = items.partition_point(|item| usize::from(item.0) < *places.start());
@@ -145,7 +150,7 @@ impl Slice {
     }
 
     /// Iterates mutably over all cells, for defragmentation.
-    pub fn cells_mut(&mut self) -> impl Iterator<Item = &mut Cell> {
+    pub(crate) fn cells_mut(&mut self) -> impl Iterator<Item = &mut Cell> {
         let (sparse, dense) = match self {
             Slice::Sparse(items) => (&mut items[..], &mut [][..]),
             Slice::Dense { cells, .. } => (&mut [][..], &mut cells[..]),
@@ -154,19 +159,19 @@ impl Slice {
     }
 
     /// The capacity, in elements.
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         match self {
             Slice::Sparse(items) => items.capacity(),
             Slice::Dense { cells, .. } => cells.len(),
         }
     }
 
-    pub fn is_dense(&self) -> bool {
+    pub(crate) fn is_dense(&self) -> bool {
         matches!(self, Slice::Dense { .. })
     }
 
     /// The memory of the cells and their offsets.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         match self {
             Slice::Sparse(items) => items.capacity() * size_of::<(u16, Cell)>(),
             Slice::Dense { cells, .. } => cells.capacity() * size_of::<Cell>(),
@@ -222,7 +227,7 @@ impl Slice {
         *cells = wider;
     }
 
-    pub fn check_invariants(&self, size: usize) {
+    pub(crate) fn check_invariants(&self, size: usize) {
         match self {
             Slice::Sparse(items) => {
                 assert!(items.is_sorted_by(|a, b| a.0 < b.0));

@@ -51,7 +51,7 @@ impl Parts<'_> {
     }
 
     /// The size of the packed entry, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let head = 1 + if self.field.len() < 32 { 0 } else { leb_bytes(self.field.len() >> 5) };
         let value = leb_bytes(self.value.len()) + self.value.len();
         match self.kind() {
@@ -63,7 +63,7 @@ impl Parts<'_> {
     }
 
     /// Encodes the entry into `at`, which must have exactly the entry's size.
-    pub fn write(&self, at: &mut [u8]) {
+    pub(crate) fn write(&self, at: &mut [u8]) {
         let kind = self.kind();
         if kind == KIND_LARGE {
             at[0] = KIND_LARGE;

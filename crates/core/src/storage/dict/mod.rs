@@ -131,13 +131,6 @@ impl Dict {
         }
     }
 
-    /// The value of the field, to be overwritten in place by one of the same length.
-    pub fn value_mut(&mut self, field: &[u8]) -> Option<&mut [u8]> {
-        let hash = self.seed.hash(field);
-        let index = self.directory.segment(hash).find(hash, field)?;
-        Some(self.directory.segment_mut(hash).value_mut(index))
-    }
-
     /// Removes the field. False if there is no such field.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let hash = self.seed.hash(field);
@@ -469,12 +462,6 @@ mod tests {
                     if let Some(entry) = there {
                         entry.1 = at;
                     }
-                }
-                15 => {
-                    let there = model.get_mut(&field).map(|entry| &mut entry.0[..]);
-                    let value = dict.value_mut(&field);
-                    assert_eq!(value.as_deref(), there.as_deref());
-                    value.into_iter().chain(there).for_each(|value| value.fill(b'v'));
                 }
                 16 if rng.below(20) == 0 => {
                     let now = dict.next_expiry().unwrap_or(0) + rng.below(1 << 14) as i64;

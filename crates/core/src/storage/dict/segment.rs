@@ -23,7 +23,7 @@ use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_e
 pub const DEPTH_MAX: u32 = 48;
 
 /// The maximum number of entries in a segment, unless it has the maximum depth.
-pub const ENTRIES_MAX: usize = 64;
+pub(crate) const ENTRIES_MAX: usize = 64;
 
 /// The maximum combined length of a field and its value that are stored inline in a segment.
 pub const INLINE_MAX: usize = 512;
@@ -271,21 +271,6 @@ impl DictSegment {
         true
     }
 
-    /// The value of the entry at `index`, to be overwritten in place.
-    pub fn value_mut(&mut self, index: usize) -> &mut [u8] {
-        let view = self.view();
-        let range = view.entry_range(index);
-        if view.bytes[range.start] & 3 == KIND_LARGE {
-            let at = &mut self.block.bytes_mut()[range.start + 1..];
-            // SAFETY: an entry of kind 3 holds the pointer there.
-            return unsafe { large::at_mut(at) }.value_mut();
-        }
-        let value_bytes = view.entry(index).value.len();
-        let expiry_bytes = if view.bytes[range.start] & 3 == KIND_EXPIRING { 8 } else { 0 };
-        let end = range.end - expiry_bytes;
-        &mut self.block.bytes_mut()[end - value_bytes..end]
-    }
-
     /// Removes the entry at `index`.
     pub fn remove(&mut self, index: usize) {
         self.release_large(index);
@@ -352,7 +337,7 @@ impl DictSegment {
     }
 
     /// Whether the merged segment would be at most half full, in both entries and bytes.
-    pub fn fits_with(&self, other: &DictSegment) -> bool {
+    pub(crate) fn fits_with(&self, other: &DictSegment) -> bool {
         let a = self.view();
         let b = other.view();
         let count = a.count() + b.count();
@@ -603,7 +588,7 @@ mod tests {
         }
         let copy = segment.clone();
         let index = segment.find(seed.hash(b"70"), b"70").unwrap();
-        segment.value_mut(index).fill(b'x');
+        segment.upsert(seed.hash(b"70"), b"70", b"x", None, deepest);
         assert_eq!((segment.entry(index).value, copy.entry(index).value), (&b"x"[..], &b"w"[..]));
         while segment.count() > 0 {
             segment.remove(segment.count() / 2);

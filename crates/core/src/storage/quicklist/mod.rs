@@ -150,7 +150,7 @@ impl Quicklist {
     }
 
     /// The whole list as a listpack, if it has exactly one node and that is packed.
-    pub fn single_node_listpack(&self) -> Option<&[u8]> {
+    pub(crate) fn single_node_listpack(&self) -> Option<&[u8]> {
         match (&self.head, self.spine.elements(), &self.tail) {
             (Some(only), 0, None) | (None, 0, Some(only)) => only.listpack(),
             (None, n, None) if n > 0 && self.spine.nodes() == 1 => self.spine.locate(0).0.listpack(),

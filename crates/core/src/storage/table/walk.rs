@@ -240,7 +240,7 @@ impl Table {
 
     /// Takes all entries out of one segment, the one that holds the cursor, and returns the next cursor (0 at the
     /// end). For emptying a table in slices; the table stays usable.
-    pub fn drain_segment(&mut self, cursor: u64, mut take: impl FnMut(OwnedEntry)) -> u64 {
+    pub(crate) fn drain_segment(&mut self, cursor: u64, mut take: impl FnMut(OwnedEntry)) -> u64 {
         let hash = cursor << 16;
         let (segment, depth) = self.directories.find(hash);
         let before = self.len;

@@ -150,26 +150,26 @@ mod avx2 {
 
     use super::{GROUP, Half, Halves, assumed_lower, halves};
 
-    pub fn is_there() -> bool {
+    pub(crate) fn is_there() -> bool {
         is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt")
     }
 
-    pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
+    pub(crate) fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
         // SAFETY: the parent module selects this function only if the CPU has AVX2 and FMA.
         unsafe { f32s_avx2::<IS_EXACT, IS_SQUARES>(a, b) }
     }
 
-    pub fn group<const IS_SQUARES: bool>(a: &[u8], group: &[&[Half]; GROUP]) -> [f32; GROUP] {
+    pub(crate) fn group<const IS_SQUARES: bool>(a: &[u8], group: &[&[Half]; GROUP]) -> [f32; GROUP] {
         // SAFETY: as above.
         unsafe { group_avx2::<IS_SQUARES>(a, group) }
     }
 
-    pub fn int8s(a: &[u8], b: &[u8]) -> f32 {
+    pub(crate) fn int8s(a: &[u8], b: &[u8]) -> f32 {
         // SAFETY: as above.
         unsafe { int8s_avx2(a, b) }
     }
 
-    pub fn bits(a: &[u8], b: &[u8]) -> f32 {
+    pub(crate) fn bits(a: &[u8], b: &[u8]) -> f32 {
         // SAFETY: the parent module selects this function only if the CPU has POPCNT.
         unsafe { bits_popcnt(a, b) }
     }

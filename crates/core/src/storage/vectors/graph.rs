@@ -68,7 +68,7 @@ pub struct Site {
 pub(super) struct Visited(Vec<u64>);
 
 impl Visited {
-    pub fn new(len: usize) -> Visited {
+    pub(crate) fn new(len: usize) -> Visited {
         Visited(vec![0; len.div_ceil(64)])
     }
 

@@ -135,7 +135,7 @@ impl VectorSet {
 
 impl Shape {
     /// Builds a stored vector from serialized bytes. None if their length is wrong.
-    pub fn stored_of(&self, raw: &[u8], length: f32, greatest: f32) -> Option<Stored> {
+    pub(crate) fn stored_of(&self, raw: &[u8], length: f32, greatest: f32) -> Option<Stored> {
         if raw.len() != self.quantization.bytes(self.dim) {
             return None;
         }

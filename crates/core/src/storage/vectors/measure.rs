@@ -28,7 +28,7 @@ pub(super) struct Measure {
 }
 
 impl Measure {
-    pub fn new(metric: Metric) -> Measure {
+    pub(crate) fn new(metric: Metric) -> Measure {
         let ((exact, rough), rough_group) = match metric {
             Metric::L2 => (distance::squared_differences(), distance::group_squared_differences()),
             Metric::Cosine | Metric::InnerProduct => (distance::dot_products(), distance::group_dot_products()),
@@ -39,7 +39,7 @@ impl Measure {
     /// The distance between two vectors, which is never NaN. For `Metric::Cosine` it is 0 for the same direction and 2
     /// for the opposite one.
     #[inline]
-    pub fn distance(&self, vector: &[u8], other: Halves<'_>) -> f32 {
+    pub(crate) fn distance(&self, vector: &[u8], other: Halves<'_>) -> f32 {
         let product = (self.exact)(vector, other);
         match self.metric {
             Metric::Cosine => clamp_cosine(1.0 - product),
@@ -51,14 +51,14 @@ impl Measure {
 
     /// Do the upper halves of a stored vector prove that it is farther from `vector` than `distance`?
     #[inline]
-    pub fn is_farther(&self, vector: &Stored, uppers: &[Half], distance: f32) -> bool {
+    pub(crate) fn is_farther(&self, vector: &Stored, uppers: &[Half], distance: f32) -> bool {
         // The approximate function never reads the lower halves, so `uppers` is passed as a placeholder for them.
         self.proves_farther(vector, (self.rough)(&vector.bytes, (uppers, uppers)), distance)
     }
 
     /// Like `is_farther`, for a group of vectors. Bit i of the result is set if vector i is provably farther.
     #[inline]
-    pub fn are_farther(&self, vector: &Stored, group: &[&[Half]; GROUP], distance: f32) -> u64 {
+    pub(crate) fn are_farther(&self, vector: &Stored, group: &[&[Half]; GROUP], distance: f32) -> u64 {
         let products = (self.rough_group)(&vector.bytes, group);
         (0..GROUP)
             .fold(0, |bits, index| bits | u64::from(self.proves_farther(vector, products[index], distance)) << index)

@@ -22,7 +22,7 @@ impl Projection {
     }
 
     /// The projection with this row-major matrix. None if the last row is incomplete.
-    pub fn of_matrix(input_dim: usize, matrix: Vec<f32>) -> Option<Projection> {
+    pub(crate) fn of_matrix(input_dim: usize, matrix: Vec<f32>) -> Option<Projection> {
         if input_dim == 0 || matrix.is_empty() || !matrix.len().is_multiple_of(input_dim) {
             return None;
         }

@@ -56,14 +56,14 @@ pub(super) struct Records<T> {
 
 impl<T: Clone> Records<T> {
     /// An empty array of records of this many items.
-    pub fn new(stride: usize) -> Records<T> {
+    pub(crate) fn new(stride: usize) -> Records<T> {
         let per_block = (BLOCK_BYTES / (stride * size_of::<T>())).max(1);
         let reciprocal = (1u64 << RECIPROCAL_SHIFT).div_ceil(per_block as u64);
         Records { chunks: Vec::new(), stride, per_block, reciprocal, len: 0 }
     }
 
     /// Number of records.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
@@ -77,7 +77,7 @@ impl<T: Clone> Records<T> {
 
     /// A record.
     #[inline]
-    pub fn get(&self, index: u32) -> &[T] {
+    pub(crate) fn get(&self, index: u32) -> &[T] {
         assert!((index as usize) < self.len);
         let (block, at) = self.place(index);
         let block = &self.chunks[block >> CHUNK_SHIFT][block % CHUNK_BLOCKS];
@@ -89,14 +89,14 @@ impl<T: Clone> Records<T> {
     }
 
     /// Mutable access to a record. A shared block is copied first.
-    pub fn get_mut(&mut self, index: u32) -> &mut [T] {
+    pub(crate) fn get_mut(&mut self, index: u32) -> &mut [T] {
         let (block, at) = self.place(index);
         let block = &mut self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS];
         &mut block.make_mut(0)[at..at + self.stride]
     }
 
     /// Like `get_mut`, but None if the record's block is shared.
-    pub fn get_unshared(&mut self, index: u32) -> Option<&mut [T]> {
+    pub(crate) fn get_unshared(&mut self, index: u32) -> Option<&mut [T]> {
         let (block, at) = self.place(index);
         let chunk = self.chunks[block >> CHUNK_SHIFT].get_mut()?;
         let items = chunk[block % CHUNK_BLOCKS].items.get_mut()?;
@@ -104,7 +104,7 @@ impl<T: Clone> Records<T> {
     }
 
     /// Appends a record.
-    pub fn push(&mut self, record: impl IntoIterator<Item = T>) {
+    pub(crate) fn push(&mut self, record: impl IntoIterator<Item = T>) {
         assert!(self.len < RECORDS_MAX);
         let (block, at) = self.place(self.len as u32);
         if at == 0 {
@@ -124,7 +124,7 @@ impl<T: Clone> Records<T> {
     }
 
     /// Removes a record. The last record takes its index.
-    pub fn swap_remove(&mut self, index: u32) {
+    pub(crate) fn swap_remove(&mut self, index: u32) {
         let last = self.len as u32 - 1;
         if index != last {
             let record = self.get(last).to_vec();
@@ -149,12 +149,12 @@ impl<T: Clone> Records<T> {
     }
 
     /// Number of blocks.
-    pub fn block_count(&self) -> usize {
+    pub(crate) fn block_count(&self) -> usize {
         self.len.div_ceil(self.per_block)
     }
 
     /// Defragments a block, if it exists and is not shared. The first block of a chunk includes the chunk itself.
-    pub fn move_block(&mut self, index: usize, mover: &mut Mover) {
+    pub(crate) fn move_block(&mut self, index: usize, mover: &mut Mover) {
         if index == 0 {
             mover.relocate_vec(&mut self.chunks);
         }
@@ -172,7 +172,7 @@ impl<T: Clone> Records<T> {
     }
 
     /// Bytes of all blocks.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let block = |items: usize| good_size(items * size_of::<T>()) + size_of::<Vec<T>>() + 24;
         let last = self.chunks.last().and_then(|chunk| chunk.last()).map_or(0, |last| block(last.items.capacity()));
         (self.len / self.per_block) * block(self.per_block * self.stride) + last

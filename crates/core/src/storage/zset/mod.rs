@@ -2,9 +2,9 @@
 //! (`score_index`) by its hash alone, so that each member is stored once. A snapshot needs only the tree.
 
 pub mod builder;
-pub mod score_index;
-pub mod score_leaf;
-pub mod score_tree;
+pub(crate) mod score_index;
+pub(crate) mod score_leaf;
+pub(crate) mod score_tree;
 
 use std::ops::{Bound, Range};
 
@@ -57,7 +57,7 @@ impl Zset {
 
     /// A clone that supports ordered iteration but no lookup by member. It omits the score index, so later writes need
     /// not copy that.
-    pub fn clone_in_order(&self) -> Zset {
+    pub(crate) fn clone_in_order(&self) -> Zset {
         Zset { tree: self.tree.clone(), index: ScoreIndex::new(), seed: self.seed }
     }
 

@@ -23,13 +23,13 @@ const HEAD: usize = 4;
 
 /// Scores by the hash of their member.
 #[derive(Clone)]
-pub struct ScoreIndex {
+pub(crate) struct ScoreIndex {
     directory: Directory<IndexSegment>,
 }
 
 impl ScoreIndex {
     /// An index without entries.
-    pub fn new() -> ScoreIndex {
+    pub(crate) fn new() -> ScoreIndex {
         ScoreIndex { directory: Directory::new(IndexSegment::of(&[], 0)) }
     }
 
@@ -54,18 +54,13 @@ impl ScoreIndex {
     }
 
     /// Number of entries.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.directory.element_count()
-    }
-
-    /// Is there no entry?
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
     }
 
     /// The candidate scores for a member with this hash: those of all entries with the same fingerprint.
     #[inline]
-    pub fn candidates(&self, hash: u64) -> impl Iterator<Item = f64> {
+    pub(crate) fn candidates(&self, hash: u64) -> impl Iterator<Item = f64> {
         let segment = self.directory.segment(hash);
         let mut next = 0;
         std::iter::from_fn(move || {
@@ -82,14 +77,14 @@ impl ScoreIndex {
 
     /// Returns the unordered (fingerprint, score) entries of the segment that covers a fingerprint, and the first
     /// fingerprint of the next segment, if any. A fingerprint is the upper half of a hash.
-    pub fn segment_at(&self, fingerprint: u32) -> (impl Iterator<Item = (u32, f64)>, Option<u32>) {
+    pub(crate) fn segment_at(&self, fingerprint: u32) -> (impl Iterator<Item = (u32, f64)>, Option<u32>) {
         let (segment, depth) = self.directory.covering(u64::from(fingerprint) << 32);
         let entries = (0..segment.count()).map(|index| (segment.fingerprint(index), segment.score(index)));
         (entries, end_of(u64::from(fingerprint) << 32, depth).map(|end| (end >> 32) as u32))
     }
 
     /// Adds a score for a member of this hash.
-    pub fn insert(&mut self, hash: u64, score: f64) {
+    pub(crate) fn insert(&mut self, hash: u64, score: f64) {
         let mut deepest = false;
         while !self.directory.segment_mut(hash).insert(hash, score, deepest) {
             deepest = !self.directory.split(hash, IndexSegment::part);
@@ -98,7 +93,7 @@ impl ScoreIndex {
     }
 
     /// Removes this score of a member of this hash. False if it is not there.
-    pub fn remove(&mut self, hash: u64, score: f64) -> bool {
+    pub(crate) fn remove(&mut self, hash: u64, score: f64) -> bool {
         let segment = self.directory.segment_mut(hash);
         let Some(index) = segment.position(hash, score) else { return false };
         segment.remove(index);
@@ -112,7 +107,7 @@ impl ScoreIndex {
     }
 
     /// Replaces one score of a member of this hash by another. False if it is not there.
-    pub fn update(&mut self, hash: u64, old: f64, new: f64) -> bool {
+    pub(crate) fn update(&mut self, hash: u64, old: f64, new: f64) -> bool {
         let segment = self.directory.segment_mut(hash);
         let Some(index) = segment.position(hash, old) else { return false };
         segment.set_score(index, new);
@@ -125,7 +120,7 @@ impl ScoreIndex {
     }
 
     /// Bytes of all allocations: exact for small indexes, an estimate from a sample for large ones.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.directory.memory_bytes()
     }
 
@@ -135,7 +130,7 @@ impl ScoreIndex {
     }
 
     /// Panics if an invariant of the structure is violated.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         self.directory.check_invariants(&mut |segment, prefix, depth| segment.check_invariants(prefix, depth));
     }
 }

@@ -16,7 +16,7 @@ use crate::storage::mover::Mover;
 use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_end, set_slots, u16_at};
 
 /// The maximum number of members in a leaf.
-pub const MEMBERS_MAX: usize = 64;
+pub(crate) const MEMBERS_MAX: usize = 64;
 
 /// The maximum length of a member that is stored inline in its leaf.
 const INLINE_MAX: usize = 512;
@@ -27,7 +27,7 @@ const _: () = assert!(BYTES_MAX < IS_LARGE as usize && MEMBERS_MAX <= u8::MAX as
 
 /// The packed members; see the module documentation.
 #[derive(Clone)]
-pub struct ScoreLeaf {
+pub(crate) struct ScoreLeaf {
     block: Block<Members>,
 }
 
@@ -50,7 +50,7 @@ unsafe impl Layout for Members {
 
 /// The order of a sorted set: by score, then by the bytes of the member. Scores are never NaN.
 #[inline]
-pub fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {
+pub(crate) fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {
     debug_assert!(!a.0.is_nan() && !b.0.is_nan());
     if a.0 < b.0 {
         Ordering::Less
@@ -63,7 +63,7 @@ pub fn compare(a: (f64, &[u8]), b: (f64, &[u8])) -> Ordering {
 
 impl ScoreLeaf {
     /// A leaf without members.
-    pub fn new() -> ScoreLeaf {
+    pub(crate) fn new() -> ScoreLeaf {
         ScoreLeaf::with_capacity(0, 0, 4)
     }
 
@@ -110,25 +110,25 @@ impl ScoreLeaf {
 
     /// Members in the leaf.
     #[inline]
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.view().count()
     }
 
     /// Bytes of its allocations.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         segment_view::memory_bytes(&self.block)
     }
 
     /// The score and the member at `index`.
     #[inline]
-    pub fn entry(&self, index: usize) -> (f64, &[u8]) {
+    pub(crate) fn entry(&self, index: usize) -> (f64, &[u8]) {
         let view = self.view();
         (view.score(index), view.member(index))
     }
 
     /// Prefetches the head and the scores.
     #[inline]
-    pub fn prefetch(&self) {
+    pub(crate) fn prefetch(&self) {
         self.block.prefetch(HEAD + 6 * MEMBERS_MAX);
     }
 
@@ -139,13 +139,13 @@ impl ScoreLeaf {
 
     /// Prefetches the leaf's reference count, which cloning writes.
     #[inline]
-    pub fn prefetch_refs(&self) {
+    pub(crate) fn prefetch_refs(&self) {
         self.block.prefetch(0);
     }
 
     /// How many members come before the first for which `before` is false.
     #[inline]
-    pub fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
+    pub(crate) fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
         let view = self.view();
         let mut low = 0;
         let mut high = view.count();
@@ -173,7 +173,7 @@ impl ScoreLeaf {
 
     /// Returns `Ok` with the member's index, or `Err` with the index at which it would be inserted.
     #[inline]
-    pub fn search(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
+    pub(crate) fn search(&self, score: f64, member: &[u8]) -> Result<usize, usize> {
         let view = self.view();
         // The search among scores has no branches to mispredict. The member is most often the first of its score.
         let mut low = self.score_partition_point(|there| there < score);
@@ -191,7 +191,7 @@ impl ScoreLeaf {
     }
 
     /// Inserts the member at `index`, as returned by `search`. Returns false, and changes nothing, if the leaf is full.
-    pub fn insert(&mut self, index: usize, score: f64, member: &[u8]) -> bool {
+    pub(crate) fn insert(&mut self, index: usize, score: f64, member: &[u8]) -> bool {
         let is_large = member.len() > INLINE_MAX;
         let member_bytes = if is_large { LARGE_POINTER_BYTES } else { member.len() };
         let view = self.view();
@@ -231,7 +231,7 @@ impl ScoreLeaf {
     }
 
     /// Removes the members at these indexes.
-    pub fn remove(&mut self, range: Range<usize>) {
+    pub(crate) fn remove(&mut self, range: Range<usize>) {
         let mut released = 0;
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
@@ -269,7 +269,7 @@ impl ScoreLeaf {
 
     /// The index at which to split a full leaf. Each side gets about half of the packed bytes, and at least one member.
     /// Each side then has space for another member, since no member exceeds an eighth of a leaf.
-    pub fn middle(&self) -> usize {
+    pub(crate) fn middle(&self) -> usize {
         let view = self.view();
         let half = view.end() / 2;
         let at = (0..view.count()).take_while(|&index| view.offset(index) < half).count();
@@ -277,7 +277,7 @@ impl ScoreLeaf {
     }
 
     /// Keeps the first `index` members, and returns a new leaf with the others.
-    pub fn split_off(&mut self, index: usize) -> ScoreLeaf {
+    pub(crate) fn split_off(&mut self, index: usize) -> ScoreLeaf {
         // Unshare the block first, because the members' references move from it to the two new leaves.
         self.block.bytes_mut();
         let view = self.view();
@@ -288,7 +288,7 @@ impl ScoreLeaf {
     }
 
     /// Puts the members of `other`, which all come after these, into this leaf.
-    pub fn append(&mut self, mut other: ScoreLeaf) {
+    pub(crate) fn append(&mut self, mut other: ScoreLeaf) {
         self.block.bytes_mut();
         other.block.bytes_mut();
         let a = self.view();
@@ -299,13 +299,13 @@ impl ScoreLeaf {
     }
 
     /// Whether the leaf is empty enough to be merged with a neighbour.
-    pub fn is_sparse(&self) -> bool {
+    pub(crate) fn is_sparse(&self) -> bool {
         let view = self.view();
         view.count() < MEMBERS_MAX / 4 && view.end() < BYTES_MAX / 4
     }
 
     /// Whether the merged leaf would be at most three quarters full.
-    pub fn fits_with(&self, other: &ScoreLeaf) -> bool {
+    pub(crate) fn fits_with(&self, other: &ScoreLeaf) -> bool {
         let a = self.view();
         let b = other.view();
         let count = a.count() + b.count();
@@ -319,7 +319,7 @@ impl ScoreLeaf {
     }
 
     /// Panics unless the packed bytes are valid and the members are in order.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let view = self.view();
         assert!(view.count() <= view.slots() && matches!(view.width(), 4 | 8));
         assert!(view.members_at() + view.end() <= view.bytes.len());

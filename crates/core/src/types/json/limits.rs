@@ -6,13 +6,13 @@ use std::fmt;
 /// loaded again.
 pub const DEPTH_MAX: usize = 127;
 /// The maximum length of a path, in bytes.
-pub const PATH_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const PATH_BYTES_MAX: usize = 64 * 1024;
 /// The maximum nesting depth of filters, parentheses, unary operators and function calls in a path.
-pub const PATH_DEPTH_MAX: usize = 32;
+pub(crate) const PATH_DEPTH_MAX: usize = 32;
 /// The maximum length of a regular expression, in bytes.
-pub const REGEX_BYTES_MAX: usize = 2048;
+pub(crate) const REGEX_BYTES_MAX: usize = 2048;
 /// The maximum number of values that one segment of a path may select.
-pub const MATCHES_MAX: usize = 4_000_000;
+pub(crate) const MATCHES_MAX: usize = 4_000_000;
 /// The maximum number of bytes that one command may add by writing a value to several locations.
 pub const COPIED_BYTES_MAX: usize = 512 << 20;
 

@@ -13,14 +13,9 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Returns a copy of `value` in which every array of numbers that contains a float is rounded to this format. None
-    /// if a number is out of range.
-    pub fn round_arrays(self, value: Value<'_>) -> Option<Document> {
-        self.round_arrays_with(value, &mut Budget::for_input(0))
-    }
-
-    /// Like `round_arrays`, under the current or legacy rules that `budget` selects.
-    pub fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
+    /// Returns a copy of `value` in which every array of numbers that contains a float is rounded to this format, under
+    /// the current or legacy rules that `budget` selects. None if a number is out of range.
+    pub fn round_arrays(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
         let mut builder = Builder::for_input(value.size());
         self.copy_rounded(&mut builder, value, budget)?;
         Some(builder.finish())

@@ -16,14 +16,14 @@ pub(super) const TOO_DEEP: &str = "a JSON document that is nested too deeply";
 
 /// The node kinds of version 0.
 mod node {
-    pub const NULL: u64 = 1;
-    pub const STRING: u64 = 2;
-    pub const FLOAT: u64 = 4;
-    pub const INTEGER: u64 = 8;
-    pub const BOOLEAN: u64 = 16;
-    pub const OBJECT: u64 = 32;
-    pub const ARRAY: u64 = 64;
-    pub const MEMBER: u64 = 128;
+    pub(crate) const NULL: u64 = 1;
+    pub(crate) const STRING: u64 = 2;
+    pub(crate) const FLOAT: u64 = 4;
+    pub(crate) const INTEGER: u64 = 8;
+    pub(crate) const BOOLEAN: u64 = 16;
+    pub(crate) const OBJECT: u64 = 32;
+    pub(crate) const ARRAY: u64 = 64;
+    pub(crate) const MEMBER: u64 = 128;
 }
 
 pub(super) fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Document, &'static str> {

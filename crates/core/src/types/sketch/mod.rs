@@ -20,7 +20,7 @@ use crate::storage::{EntryMut, EntryRef, NewValue, Shared};
 use super::module::{self, ModuleType};
 
 /// The maximum size of a SCANDUMP chunk.
-pub const SCANDUMP_BYTES_MAX: usize = EXTENT_BYTES;
+pub(crate) const SCANDUMP_BYTES_MAX: usize = EXTENT_BYTES;
 
 /// A value of one of the five probabilistic types. It is stored as `Shared<Self>`: a snapshot takes a reference, and
 /// the next write clones the value, whose large arrays stay shared.

@@ -17,7 +17,7 @@ use crate::storage::mover::Mover;
 use super::{Budget, CreateError, Sketch};
 
 /// The maximum of the compression parameter. A merge sorts six times this many nodes.
-pub const COMPRESSION_MAX: u64 = 1_000_000;
+pub(crate) const COMPRESSION_MAX: u64 = 1_000_000;
 /// Up to this total weight, all sums of weights are exact.
 const WEIGHT_MAX: f64 = ((1u64 << 53) - 1) as f64;
 

@@ -26,7 +26,7 @@ pub struct Position {
 }
 
 /// The annotation for an unknown position.
-pub const UNKNOWN_LINE: &str = "#REPL:-\r\n";
+pub(crate) const UNKNOWN_LINE: &str = "#REPL:-\r\n";
 
 impl Position {
     /// The annotation for this position.

@@ -37,7 +37,7 @@ const LINE_MAX: usize = 128;
 const ANNOTATION_MAX: usize = 64 * 1024;
 
 /// The maximum length of an argument, unless `proto-max-bulk-len` is higher.
-pub const ARGUMENT_MAX: u64 = 512 << 20;
+pub(crate) const ARGUMENT_MAX: u64 = 512 << 20;
 
 /// Commands in replay order. MULTI and EXEC are omitted, since no client can see intermediate states.
 pub struct CommandBatch {
@@ -303,7 +303,7 @@ impl CommandReader {
     }
 
     /// The last position that is known up to the current offset.
-    pub fn last_known_position(&self) -> Option<Position> {
+    pub(crate) fn last_known_position(&self) -> Option<Position> {
         self.tracker.last_known(self.offset())
     }
 

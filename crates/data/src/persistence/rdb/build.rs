@@ -121,12 +121,12 @@ impl Head<'_> {
 pub struct Duplicate;
 
 /// Builds the entry for a stream.
-pub fn stream_entry(head: Head<'_>, stream: Stream) -> OwnedEntry {
+pub(crate) fn stream_entry(head: Head<'_>, stream: Stream) -> OwnedEntry {
     head.entry(Type::Stream, crate::types::stream::new_value(stream))
 }
 
 /// Builds the entry for an array.
-pub fn array_entry(head: Head<'_>, array: Array) -> OwnedEntry {
+pub(crate) fn array_entry(head: Head<'_>, array: Array) -> OwnedEntry {
     head.entry(Type::Array, crate::types::array::new_value(array))
 }
 
@@ -136,12 +136,12 @@ pub(super) fn module_entry(head: Head<'_>, type_: Type, value: Box<dyn ModuleVal
 }
 
 /// Builds the entry for a string.
-pub fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
+pub(crate) fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
     head.entry(Type::String, string::new_value(bytes, None))
 }
 
 /// Builds the entry for a string, taking ownership of its bytes.
-pub fn owned_string_entry(head: Head<'_>, mut bytes: Vec<u8>) -> OwnedEntry {
+pub(crate) fn owned_string_entry(head: Head<'_>, mut bytes: Vec<u8>) -> OwnedEntry {
     if bytes.len() >= LONG_BYTES {
         bytes.shrink_to_fit();
     }
@@ -215,7 +215,7 @@ impl<'l> Building<'l> {
 
     /// Appends the elements of a valid listpack to a list. The listpack becomes a node of its own if it is within the
     /// node limits.
-    pub fn push_listpack(&mut self, bytes: &[u8]) {
+    pub(crate) fn push_listpack(&mut self, bytes: &[u8]) {
         let whole = self.limits.list.allow(bytes.len(), listpack::count(bytes));
         let mut entry = self.entry.edit();
         if whole && let Some(Object::List(list)) = entry.object_mut() {
@@ -360,7 +360,7 @@ fn has_duplicates<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
 }
 
 /// Builds a compact hash from alternating fields and values; None if it is too large.
-pub fn small_hash(
+pub(crate) fn small_hash(
     limits: &BuildLimits,
     head: Head<'_>,
     pairs: &Texts,
@@ -391,7 +391,7 @@ pub fn small_hash(
 }
 
 /// Builds a compact sorted set; None if it is too large or the members are out of order.
-pub fn small_zset(
+pub(crate) fn small_zset(
     limits: &BuildLimits,
     head: Head<'_>,
     members: &Texts,

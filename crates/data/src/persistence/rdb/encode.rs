@@ -249,7 +249,7 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
 
 /// Like `value`, but consumes the entry: a large value is freed incrementally as it is written, so that writes to the
 /// original do not copy parts that are already saved.
-pub fn value_of_copy(
+pub(crate) fn value_of_copy(
     out: &mut impl Out,
     copy: &mut EntryCopy<'_>,
     kind: u8,

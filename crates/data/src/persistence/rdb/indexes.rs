@@ -2,7 +2,7 @@
 
 use crate::base::log;
 use crate::search::catalog::Catalog;
-use crate::search::schema::{Definition, rdb};
+use crate::search::schema::rdb;
 use crate::search::vocabulary::{load_dictionaries, save_dictionaries};
 use crate::storage::module::FieldReader;
 use crate::types::module::{name_of, rdb_id, version_of};
@@ -92,12 +92,6 @@ pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Cat
     let mut catalog = or_warn(definitions, "the RDB file");
     catalog.version = version;
     Ok(catalog)
-}
-
-/// Parses the payload of `_FT._RESTOREIFNX`, which holds one index definition in the format of the AUX record. On
-/// failure, logs a warning and returns None.
-pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
-    read_payload(payload, version).definitions().first().cloned()
 }
 
 pub fn read_payload(payload: &[u8], version: u64) -> Catalog {

@@ -73,7 +73,7 @@ fn ziplist_element(bytes: &[u8], at: usize) -> Option<(Vec<u8>, usize)> {
 /// ```text
 /// u8 count, then: length (1 byte, or 0xFE and 4), field, length, u8 free bytes, value, the free bytes; 0xFF
 /// ```
-pub fn zipmap(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn zipmap(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut all = Vec::new();
     let mut at = 1;
     let length = |at: usize| match *bytes.get(at)? {

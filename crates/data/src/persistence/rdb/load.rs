@@ -340,17 +340,17 @@ impl<'a> RdbLoader<'a> {
     }
 
     /// The part of the file that is being read, or in which loading failed.
-    pub fn doing(&self) -> Doing {
+    pub(crate) fn doing(&self) -> Doing {
         self.doing
     }
 
     /// The key whose value was being read when loading failed.
-    pub fn key_in_hand(&self) -> Option<&[u8]> {
+    pub(crate) fn key_in_hand(&self) -> Option<&[u8]> {
         (self.doing == Doing::ReadValue).then_some(&self.key)
     }
 
     /// The type byte of the value that was being read when loading failed.
-    pub fn kind_in_hand(&self) -> Option<u8> {
+    pub(crate) fn kind_in_hand(&self) -> Option<u8> {
         self.kind
     }
 
@@ -360,7 +360,7 @@ impl<'a> RdbLoader<'a> {
     }
 
     /// Returns the reader after the end of the RDB data, for reading the commands that follow an RDB preamble.
-    pub fn into_reader(self) -> Reader<'a> {
+    pub(crate) fn into_reader(self) -> Reader<'a> {
         self.reader
     }
 

@@ -23,22 +23,22 @@ mod stream;
 pub mod writer;
 
 /// The oldest RDB version that Russet writes. Every server since Redis 7.0 reads it.
-pub const VERSION_OLDEST: u16 = 10;
+pub(crate) const VERSION_OLDEST: u16 = 10;
 /// The version that added sets as listpacks.
-pub const VERSION_SET_LISTPACK: u16 = 11;
+pub(crate) const VERSION_SET_LISTPACK: u16 = 11;
 /// The version that added fields with an expiry.
-pub const VERSION_FIELD_TTL: u16 = 12;
+pub(crate) const VERSION_FIELD_TTL: u16 = 12;
 /// The newest Redis RDB version that can be loaded.
-pub const VERSION_MAX: u16 = 17;
+pub(crate) const VERSION_MAX: u16 = 17;
 /// The version that added idempotency records and released pending entries to streams.
-pub const VERSION_STREAM_5: u16 = 15;
+pub(crate) const VERSION_STREAM_5: u16 = 15;
 /// The version of Valkey 9.0 and 9.1.
 pub const VERSION_VALKEY: u16 = 80;
 /// The version of Valkey 9.2. It adds commands between the keys, and path hashes, which are refused.
-pub const VERSION_VALKEY_MAX: u16 = 81;
+pub(crate) const VERSION_VALKEY_MAX: u16 = 81;
 
 /// Whether `head`, the start of a file, has the signature of an RDB file. Six bytes are enough to decide.
-pub fn has_signature(head: &[u8]) -> bool {
+pub(crate) fn has_signature(head: &[u8]) -> bool {
     head.starts_with(b"REDIS") || head.starts_with(b"VALKEY") || head.starts_with(compressed::MAGIC)
 }
 
@@ -61,30 +61,30 @@ pub mod code {
     pub const ZSET: u8 = 3;
     pub const HASH: u8 = 4;
     pub const ZSET_2: u8 = 5;
-    pub const MODULE_2: u8 = 7;
-    pub const HASH_ZIPMAP: u8 = 9;
-    pub const LIST_ZIPLIST: u8 = 10;
-    pub const SET_INTSET: u8 = 11;
-    pub const ZSET_ZIPLIST: u8 = 12;
-    pub const HASH_ZIPLIST: u8 = 13;
-    pub const LIST_QUICKLIST: u8 = 14;
+    pub(crate) const MODULE_2: u8 = 7;
+    pub(crate) const HASH_ZIPMAP: u8 = 9;
+    pub(crate) const LIST_ZIPLIST: u8 = 10;
+    pub(crate) const SET_INTSET: u8 = 11;
+    pub(crate) const ZSET_ZIPLIST: u8 = 12;
+    pub(crate) const HASH_ZIPLIST: u8 = 13;
+    pub(crate) const LIST_QUICKLIST: u8 = 14;
     pub const STREAM: u8 = 15;
-    pub const HASH_LISTPACK: u8 = 16;
-    pub const ZSET_LISTPACK: u8 = 17;
-    pub const LIST_QUICKLIST_2: u8 = 18;
-    pub const STREAM_2: u8 = 19;
-    pub const SET_LISTPACK: u8 = 20;
-    pub const STREAM_3: u8 = 21;
+    pub(crate) const HASH_LISTPACK: u8 = 16;
+    pub(crate) const ZSET_LISTPACK: u8 = 17;
+    pub(crate) const LIST_QUICKLIST_2: u8 = 18;
+    pub(crate) const STREAM_2: u8 = 19;
+    pub(crate) const SET_LISTPACK: u8 = 20;
+    pub(crate) const STREAM_3: u8 = 21;
     pub const HASH_2: u8 = 22;
-    pub const HASH_METADATA: u8 = 24;
-    pub const HASH_LISTPACK_EX: u8 = 25;
-    pub const STREAM_4: u8 = 26;
-    pub const STREAM_5: u8 = 27;
+    pub(crate) const HASH_METADATA: u8 = 24;
+    pub(crate) const HASH_LISTPACK_EX: u8 = 25;
+    pub(crate) const STREAM_4: u8 = 26;
+    pub(crate) const STREAM_5: u8 = 27;
     pub const ARRAY: u8 = 28;
-    pub const HASH_TEMPLATE_LISTPACK: u8 = 29;
-    pub const HASH_TEMPLATE_LISTPACK_REF: u8 = 30;
-    pub const HASH_TEMPLATE_ARRAY: u8 = 31;
-    pub const HASH_TEMPLATE_ARRAY_REF: u8 = 32;
+    pub(crate) const HASH_TEMPLATE_LISTPACK: u8 = 29;
+    pub(crate) const HASH_TEMPLATE_LISTPACK_REF: u8 = 30;
+    pub(crate) const HASH_TEMPLATE_ARRAY: u8 = 31;
+    pub(crate) const HASH_TEMPLATE_ARRAY_REF: u8 = 32;
     pub(crate) const BITMAP_ROARING: u8 = 33;
     pub(crate) const SET_LISTPACK_EX: u8 = 34;
     pub(crate) const SET_METADATA: u8 = 35;
@@ -92,30 +92,30 @@ pub mod code {
 
 /// How an element of an array is written.
 pub mod element {
-    pub const LONG: u8 = 0;
+    pub(crate) const LONG: u8 = 0;
     pub const INT: u8 = 1;
-    pub const FLOAT: u8 = 2;
-    pub const SHORT: u8 = 3;
+    pub(crate) const FLOAT: u8 = 2;
+    pub(crate) const SHORT: u8 = 3;
 }
 
 /// Opcodes, which appear between values instead of a type byte.
 pub mod opcode {
     pub(crate) const BLESSED: u8 = 0xf1;
-    pub const HASH_TEMPLATE: u8 = 0xf2;
+    pub(crate) const HASH_TEMPLATE: u8 = 0xf2;
     /// Valkey's meaning of the same byte.
     pub(crate) const COMMAND: u8 = 0xf2;
-    pub const ARRIVAL: u8 = 0xf3;
-    pub const SLOT_INFO: u8 = 0xf4;
+    pub(crate) const ARRIVAL: u8 = 0xf3;
+    pub(crate) const SLOT_INFO: u8 = 0xf4;
     pub const FUNCTION: u8 = 0xf5;
-    pub const FUNCTION_OLD: u8 = 0xf6;
-    pub const MODULE_AUX: u8 = 0xf7;
+    pub(crate) const FUNCTION_OLD: u8 = 0xf6;
+    pub(crate) const MODULE_AUX: u8 = 0xf7;
     pub const IDLE: u8 = 0xf8;
-    pub const FREQUENCY: u8 = 0xf9;
+    pub(crate) const FREQUENCY: u8 = 0xf9;
     pub const AUX: u8 = 0xfa;
-    pub const RESIZE_DB: u8 = 0xfb;
-    pub const EXPIRE_MS: u8 = 0xfc;
-    pub const EXPIRE_S: u8 = 0xfd;
-    pub const SELECT_DB: u8 = 0xfe;
+    pub(crate) const RESIZE_DB: u8 = 0xfb;
+    pub(crate) const EXPIRE_MS: u8 = 0xfc;
+    pub(crate) const EXPIRE_S: u8 = 0xfd;
+    pub(crate) const SELECT_DB: u8 = 0xfe;
     pub const EOF: u8 = 0xff;
 }
 

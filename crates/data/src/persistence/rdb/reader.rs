@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the unconsumed buffered bytes, and the stream.
-    pub fn into_rest(self) -> (Vec<u8>, Option<Box<dyn Read + Send + 'a>>) {
+    pub(crate) fn into_rest(self) -> (Vec<u8>, Option<Box<dyn Read + Send + 'a>>) {
         (self.window[self.at..].to_vec(), self.source)
     }
 
@@ -274,7 +274,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If it is malformed or truncated.
-    pub fn string_to(&mut self, out: &mut Vec<u8>) -> Result<(), BadFormat> {
+    pub(crate) fn string_to(&mut self, out: &mut Vec<u8>) -> Result<(), BadFormat> {
         let head = self.string_head()?;
         self.string_body_to(head, out)
     }

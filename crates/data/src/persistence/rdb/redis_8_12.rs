@@ -7,10 +7,10 @@ use crate::keyspace::Keyspace;
 use crate::storage::EntryRef;
 
 /// The RDB version of Redis 8.12, which added expiring set members and blessed keys.
-pub const VERSION_REDIS_8_12: u16 = 17;
+pub(crate) const VERSION_REDIS_8_12: u16 = 17;
 /// The AUX field that lists the features of that version in a file of Russet. The layouts of blessed keys and of
 /// count-min sketches were not checked against a file of Redis, so a later release may need it to tell the two apart.
-pub const FEATURES_FIELD: &str = "russet-features";
+pub(crate) const FEATURES_FIELD: &str = "russet-features";
 /// The file name of a `CommandBatch` that comes from between the keys of an RDB file.
 pub const COMMANDS_IN_RDB: &str = "(RDB)";
 

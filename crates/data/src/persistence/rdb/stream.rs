@@ -13,7 +13,12 @@ use super::{BadFormat, code};
 ///
 /// # Errors
 /// If the stream is malformed.
-pub fn read(reader: &mut Reader<'_>, kind: u8, defaults: (u32, u32), blob: &mut Vec<u8>) -> Result<Stream, BadFormat> {
+pub(crate) fn read(
+    reader: &mut Reader<'_>,
+    kind: u8,
+    defaults: (u32, u32),
+    blob: &mut Vec<u8>,
+) -> Result<Stream, BadFormat> {
     let mut stream = Stream::new(defaults.0, defaults.1);
     for _ in 0..reader.count(2)? {
         blob.clear();

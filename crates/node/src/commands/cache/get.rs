@@ -110,7 +110,7 @@ fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.null();
     } else {
         let lease_ms = options.lease_ms.min(cx.server.config.lease_max_time as u64);
-        let token = cx.server.keyspace.db(index).grant_lease_to(cx.client.0, key, now.plus_us(lease_ms * 1000));
+        let token = cx.server.keyspace.db(index).grant_lease(cx.client.0, key, now.plus_us(lease_ms * 1000));
         cx.reply.bulk(token.as_bytes());
     }
     Ok(Outcome::Done)

@@ -70,13 +70,13 @@ pub(super) struct Filter {
 
 impl Filter {
     /// A filter that matches the connection from this address.
-    pub fn of_addr(addr: &[u8]) -> Filter {
+    pub(crate) fn of_addr(addr: &[u8]) -> Filter {
         let test = Test::Text(|client| client.addr.as_bytes(), addr.to_vec());
         Filter { tests: [(b"addr".to_vec(), test)].into(), ..Filter::default() }
     }
 
     /// Reads the options from the third argument on. A repeated option replaces the earlier one, except for IDs.
-    pub fn parse(cx: &ServerContext<'_>, skip: Skip) -> Result<Filter, CommandError> {
+    pub(crate) fn parse(cx: &ServerContext<'_>, skip: Skip) -> Result<Filter, CommandError> {
         let mut filter = Filter { skip, ..Filter::default() };
         let mut args = Args::new(cx.argv, 2);
         while let Some(option) = args.next() {
@@ -121,7 +121,7 @@ impl Filter {
     }
 
     /// Does a connection meet all conditions? `me` is the calling client.
-    pub fn matches(&self, server: &Server, client: &Client, me: ClientId) -> bool {
+    pub(crate) fn matches(&self, server: &Server, client: &Client, me: ClientId) -> bool {
         // A replica counts once: its acknowledgement link is part of its replication link, and closes with it.
         let is_ack_link =
             client.flags.has(ClientFlags::REPLICA) && server.replication.replicas.of_ack_link(client.id.0).is_some();

@@ -241,7 +241,7 @@ impl Default for Walk<'_> {
 
 impl<'a> Walk<'a> {
     /// Parses the options of SCAN.
-    pub fn parse(mut args: Args<'a>) -> Result<Walk<'a>, CommandError> {
+    pub(crate) fn parse(mut args: Args<'a>) -> Result<Walk<'a>, CommandError> {
         let mut walk = Walk::default();
         while args.left() > 0 {
             if args.take_word("UNFILTERED") {
@@ -254,13 +254,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Parses the options of BLESS SCAN. Blessed keys are usually rare, so more keys are visited.
-    pub fn parse_blessed(args: Args<'a>) -> Result<Walk<'a>, CommandError> {
+    pub(crate) fn parse_blessed(args: Args<'a>) -> Result<Walk<'a>, CommandError> {
         let walk = Walk::parse(args)?;
         Ok(Walk { is_blessed_only: true, wanted: walk.wanted.saturating_mul(10), ..walk })
     }
 
     /// Parses the next option with its value. False if it is not a scan option.
-    pub fn take_option(&mut self, args: &mut Args<'a>) -> Result<bool, CommandError> {
+    pub(crate) fn take_option(&mut self, args: &mut Args<'a>) -> Result<bool, CommandError> {
         if args.take_word("COUNT") {
             self.wanted = args.integer()?;
             if self.wanted < 1 {
@@ -280,7 +280,7 @@ impl<'a> Walk<'a> {
     ///
     /// # Errors
     /// If there is a filter, and the request has the option UNFILTERED.
-    pub fn set_filter(&mut self, filter: Option<KeyFilter>) -> Result<(), CommandError> {
+    pub(crate) fn set_filter(&mut self, filter: Option<KeyFilter>) -> Result<(), CommandError> {
         if self.refuses_filter && filter.is_some() {
             return Err(CommandError::coded("NOPERM UNFILTERED needs the permission to read all keys"));
         }
@@ -289,12 +289,12 @@ impl<'a> Walk<'a> {
     }
 
     /// Should this call keep scanning? Empty buckets are skipped, up to a limit.
-    pub fn continues(&self) -> bool {
+    pub(crate) fn continues(&self) -> bool {
         self.looked_at < self.wanted && self.buckets < self.wanted.saturating_mul(BUCKETS_PER_KEY)
     }
 
     /// Scans one bucket, and returns the cursor of the next bucket, or 0 at the end.
-    pub fn step(&mut self, db: &mut Db<'_>, cursor: u64, now: UnixMillis) -> u64 {
+    pub(crate) fn step(&mut self, db: &mut Db<'_>, cursor: u64, now: UnixMillis) -> u64 {
         self.buckets += 1;
         db.scan(cursor, |entry| {
             self.looked_at += 1;
@@ -314,7 +314,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Filters the keys collected so far.
-    pub fn retain(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
         let found = std::mem::take(&mut self.found);
         let mut rest = &found[..];
         self.found_lens.retain(|&len| {
@@ -323,7 +323,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Replies with the keys.
-    pub fn finish(mut self, db: &mut Db<'_>, reply: &mut Reply<'_>) {
+    pub(crate) fn finish(mut self, db: &mut Db<'_>, reply: &mut Reply<'_>) {
         if let Some(filter) = self.filter.take() {
             self.retain(|key| filter.admits(key));
         }

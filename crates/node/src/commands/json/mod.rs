@@ -13,7 +13,7 @@ pub mod array;
 pub mod get;
 pub mod inspect;
 mod reply;
-pub mod scalar;
+pub(crate) mod scalar;
 pub mod set;
 
 use crate::base::log;

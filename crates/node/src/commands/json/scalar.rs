@@ -8,7 +8,7 @@ use crate::types::json::{Budget, Formatter, Growth, Kind, Number, Operator, Path
 use super::{GROWING_WRITE, LEGACY_ROOT, Update, WRITE, last_result, parse_operand, reply, wrong_value_type};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[JSON_NUMINCRBY, JSON_NUMMULTBY, JSON_NUMPOWBY, JSON_STRAPPEND, JSON_TOGGLE];
+pub(crate) const COMMANDS: &[Command] = &[JSON_NUMINCRBY, JSON_NUMMULTBY, JSON_NUMPOWBY, JSON_STRAPPEND, JSON_TOGGLE];
 
 const JSON_NUMINCRBY: Command = Command {
     info: CommandInfo {

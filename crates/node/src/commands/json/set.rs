@@ -71,7 +71,7 @@ fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
     let mut rounded_text = None;
     if let Some((name, precision)) = precision {
         let mut budget = budget(cx);
-        let rounded = precision.round_arrays_with(value.value(), &mut budget);
+        let rounded = precision.round_arrays(value.value(), &mut budget);
         value = rounded.ok_or_else(|| CommandError::coded(format!("value out of range for {name}")))?;
         rounded_text = (budget.is_ambiguous && cx.propagates()).then(|| value.value().to_text());
     }

@@ -8,7 +8,7 @@ use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::READ;
 
-pub const COMMANDS: &[Command] = &[FT_CONFIG];
+pub(crate) const COMMANDS: &[Command] = &[FT_CONFIG];
 
 const OPTIONS: [(&str, &str); 10] = [
     ("DEFAULT_DIALECT", "search-default-dialect"),

@@ -8,7 +8,7 @@ use crate::state::{ClientFlags, Command, CommandResult, Handler, ServerContext};
 
 use super::{GROWING_WRITE, READ, WRITE, idempotent, is_replayed};
 
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     FT_SYNUPDATE,
     FT_SYNDUMP,
     FT_DICTADD,

@@ -115,7 +115,7 @@ pub(super) struct IdsOptions<'a> {
 
 impl<'a> IdsOptions<'a> {
     /// Parses the arguments, starting at index `at`.
-    pub fn parse(argv: &'a [&'a [u8]], mut at: usize) -> Result<IdsOptions<'a>, CommandError> {
+    pub(crate) fn parse(argv: &'a [&'a [u8]], mut at: usize) -> Result<IdsOptions<'a>, CommandError> {
         let mut references = None;
         let mut ids = None;
         while at < argv.len() {
@@ -149,7 +149,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    pub fn record_acknowledged(&mut self, group: &[u8], id: StreamId) {
+    pub(crate) fn record_acknowledged(&mut self, group: &[u8], id: StreamId) {
         match self.acknowledged.get_mut(group) {
             Some(ids) => ids.push(id),
             None => _ = self.acknowledged.insert(group.to_vec(), vec![id]),
@@ -157,7 +157,7 @@ impl Removals {
     }
 
     /// Deletes an entry, and records the changes.
-    pub fn delete(&mut self, stream: &mut Stream, id: StreamId, references: References) -> Deletion {
+    pub(crate) fn delete(&mut self, stream: &mut Stream, id: StreamId, references: References) -> Deletion {
         // DELREF also removes the pending entries of an entry that is already deleted.
         if references == References::Delete {
             for (name, group) in stream.groups() {
@@ -173,7 +173,7 @@ impl Removals {
         deletion
     }
 
-    pub fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
+    pub(crate) fn propagate(&self, cx: &mut DataContext<'_>, key: &[u8]) {
         if !cx.propagates() {
             return;
         }

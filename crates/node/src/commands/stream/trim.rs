@@ -37,7 +37,7 @@ pub(super) struct TrimOptions {
 
 impl TrimOptions {
     /// Parses a trimming option at `at`, if there is one. Returns the index of the next argument.
-    pub fn take(&mut self, argv: &[&[u8]], at: usize) -> Result<Option<usize>, CommandError> {
+    pub(crate) fn take(&mut self, argv: &[&[u8]], at: usize) -> Result<Option<usize>, CommandError> {
         let word = argv[at].to_ascii_uppercase();
         let has_more = at + 1 < argv.len();
         match word.as_slice() {
@@ -77,7 +77,7 @@ impl TrimOptions {
     }
 
     /// Rejects incompatible options.
-    pub fn check(&self, is_repeated: bool) -> Result<(), CommandError> {
+    pub(crate) fn check(&self, is_repeated: bool) -> Result<(), CommandError> {
         let is_approximate = self.strategy.map(|strategy| strategy.is_approximate);
         match (self.limit, is_approximate) {
             (Some(_), None) => {
@@ -92,7 +92,7 @@ impl TrimOptions {
     }
 
     /// The requested trim, if any. `entries` is the number of entries per node.
-    pub fn trim(&self, entries: i64) -> Option<Trim> {
+    pub(crate) fn trim(&self, entries: i64) -> Option<Trim> {
         let strategy = self.strategy?;
         let usual = match u64::try_from(entries) {
             Ok(0) | Err(_) => NODES_MAX * 100,
@@ -112,7 +112,7 @@ impl TrimOptions {
 
     /// Refuses a trim that a replica could not apply.
     #[inline]
-    pub fn check_replicas(&self, cx: &DataContext<'_>) -> Result<(), CommandError> {
+    pub(crate) fn check_replicas(&self, cx: &DataContext<'_>) -> Result<(), CommandError> {
         if self.examines_references() {
             cx.check_replicas(Feature::TrimReferences, "Trimming with DELREF or ACKED")?;
         }
@@ -121,7 +121,7 @@ impl TrimOptions {
 
     /// Records whether replicas receive a reference policy.
     #[inline]
-    pub fn note_feature(&self, cx: &mut DataContext<'_>) {
+    pub(crate) fn note_feature(&self, cx: &mut DataContext<'_>) {
         if self.references.is_none() {
             return;
         }
@@ -133,12 +133,12 @@ impl TrimOptions {
     }
 
     /// Whether the propagated form of the options can differ from the request.
-    pub fn is_rewritten(&self) -> bool {
+    pub(crate) fn is_rewritten(&self) -> bool {
         self.references.is_some() || self.depends_on_nodes()
     }
 
     /// Propagates `argv`, without a reference policy that has no effect.
-    pub fn propagate(&self, cx: &mut DataContext<'_>, argv: &[Vec<u8>]) {
+    pub(crate) fn propagate(&self, cx: &mut DataContext<'_>, argv: &[Vec<u8>]) {
         let mut argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
         if self.references.is_some() && !self.examines_references() {
             argv.remove(self.references_at);
@@ -147,7 +147,7 @@ impl TrimOptions {
     }
 
     /// Rewrites the trim in `argv`, so that it has the same result on a stream with other nodes.
-    pub fn rewrite_as_exact(&self, stream: &Stream, trimmed: Trimmed, argv: &mut [Vec<u8>]) {
+    pub(crate) fn rewrite_as_exact(&self, stream: &Stream, trimmed: Trimmed, argv: &mut [Vec<u8>]) {
         let Some(strategy) = self.strategy else { return };
         if !self.depends_on_nodes() {
             return;

@@ -19,7 +19,7 @@ pub(in crate::commands) enum Condition<'a> {
 
 impl<'a> Condition<'a> {
     /// Parses a condition from its keyword and operand.
-    pub fn parse(word: &[u8], operand: &'a [u8]) -> Option<Condition<'a>> {
+    pub(crate) fn parse(word: &[u8], operand: &'a [u8]) -> Option<Condition<'a>> {
         let make = match word.to_ascii_uppercase().as_slice() {
             b"IFEQ" => Condition::Equals,
             b"IFNE" => Condition::Differs,
@@ -34,7 +34,7 @@ impl<'a> Condition<'a> {
     ///
     /// # Errors
     /// If the entry is not a string, or the digest is malformed.
-    pub fn holds(self, entry: Option<EntryRef<'_>>) -> Result<bool, CommandError> {
+    pub(crate) fn holds(self, entry: Option<EntryRef<'_>>) -> Result<bool, CommandError> {
         let Some(entry) = entry else {
             return Ok(matches!(self, Condition::Differs(_) | Condition::DigestDiffers(_)));
         };

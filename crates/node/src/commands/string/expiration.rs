@@ -27,12 +27,12 @@ pub(in crate::commands) enum Base {
 }
 
 impl<'a> Expiration<'a> {
-    pub fn new(text: &'a [u8], unit: Unit, base: Base) -> Expiration<'a> {
+    pub(crate) fn new(text: &'a [u8], unit: Unit, base: Base) -> Expiration<'a> {
         Expiration { text, unit, base }
     }
 
     /// Consumes `EX seconds`, `PX ms`, `EXAT seconds` or `PXAT ms` if the next argument is one of these options.
-    pub fn take(args: &mut Args<'a>) -> Option<Expiration<'a>> {
+    pub(crate) fn take(args: &mut Args<'a>) -> Option<Expiration<'a>> {
         if args.left() < 2 {
             return None;
         }
@@ -49,7 +49,7 @@ impl<'a> Expiration<'a> {
 
     /// Whether this expiry uses the same option as `other`. Repeating an option is allowed; combining different ones is
     /// not.
-    pub fn is_same_form(self, other: Expiration<'_>) -> bool {
+    pub(crate) fn is_same_form(self, other: Expiration<'_>) -> bool {
         (self.unit, self.base) == (other.unit, other.base)
     }
 
@@ -57,7 +57,7 @@ impl<'a> Expiration<'a> {
     ///
     /// # Errors
     /// If the time is not a positive number, or overflows. The error names `command`.
-    pub fn at(self, now: UnixMillis, command: &'static str) -> Result<i64, CommandError> {
+    pub(crate) fn at(self, now: UnixMillis, command: &'static str) -> Result<i64, CommandError> {
         let number = integer(self.text)?;
         let ms = match self.unit {
             _ if number <= 0 => None,

@@ -23,7 +23,7 @@ const M_DEFAULT: usize = 16;
 /// The maximum number of values in a projection matrix, which RDB files store in one string.
 const MATRIX_MAX: usize = 1 << 27;
 
-pub const VADD: Command = Command {
+pub(crate) const VADD: Command = Command {
     info: CommandInfo {
         name: "vadd",
         arity: Arity::AtLeast(5),

@@ -28,7 +28,7 @@ const INLINE_FILTERED_MAX: usize = 1000;
 /// The default number of filter evaluations per requested element.
 const EFFORT_PER_ELEMENT: usize = 100;
 
-pub const VSIM: Command = Command {
+pub(crate) const VSIM: Command = Command {
     info: CommandInfo {
         name: "vsim",
         arity: Arity::AtLeast(4),

@@ -302,7 +302,7 @@ pub(super) struct AddFlags {
 
 impl AddFlags {
     /// Parses the options, starting at argument 2. Also returns the index after them.
-    pub fn parse(argv: &[&[u8]]) -> (AddFlags, usize) {
+    pub(crate) fn parse(argv: &[&[u8]]) -> (AddFlags, usize) {
         let mut flags = AddFlags::default();
         let mut at = 2;
         while let Some(word) = argv.get(at) {

@@ -21,7 +21,7 @@ impl MessageFlags {
     /// The sender has paused writes, so its offset is final.
     pub const PAUSED: MessageFlags = MessageFlags(1);
     /// The sender requests a vote even though its master may not have failed.
-    pub const FORCE_ACK: MessageFlags = MessageFlags(2);
+    pub(crate) const FORCE_ACK: MessageFlags = MessageFlags(2);
     /// The sender understands extensions, and may have sent some.
     pub const EXTENSIONS: MessageFlags = MessageFlags(4);
 

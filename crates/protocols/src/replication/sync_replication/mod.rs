@@ -14,10 +14,10 @@ pub mod wire;
 /// The interval of a master's heartbeats to its replicas.
 pub const HEARTBEAT_US: u64 = 100_000;
 /// A replica's echo of a heartbeat lets the master serve for this long after it sent the heartbeat.
-pub const LEASE_US: u64 = 500_000;
+pub(crate) const LEASE_US: u64 = 500_000;
 /// After its last heartbeat echo, a replica does not serve as a master for this long. The margin over `LEASE_US` allows
 /// for clock drift.
-pub const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
+pub(crate) const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
 
 /// A rule of the protocol. The simulator disables one at a time, to prove that its checker detects the consequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

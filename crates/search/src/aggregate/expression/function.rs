@@ -15,7 +15,7 @@ use crate::types::geo::Point;
 const CALL_NS: usize = 40;
 
 /// An expression function, with the range of argument counts that it accepts.
-pub struct Function {
+pub(crate) struct Function {
     name: &'static str,
     arity: RangeInclusive<usize>,
     body: Body,
@@ -79,7 +79,7 @@ static FUNCTIONS: &[Function] = &[
 
 impl Function {
     /// The function with this name, if it accepts this number of arguments.
-    pub fn find(name: &[u8], count: usize) -> Result<&'static Function, CommandError> {
+    pub(crate) fn find(name: &[u8], count: usize) -> Result<&'static Function, CommandError> {
         match FUNCTIONS.iter().find(|function| function.name.as_bytes().eq_ignore_ascii_case(name)) {
             Some(function) if function.arity.contains(&count) => Ok(function),
             Some(function) => Err(error(format!("Invalid arguments for function '{}'", function.name))),
@@ -87,7 +87,7 @@ impl Function {
         }
     }
 
-    pub fn call(&self, arguments: &[Expression], row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
+    pub(crate) fn call(&self, arguments: &[Expression], row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
         work.charge(CALL_NS)?;
         let mut number = || Ok::<_, CommandError>(Expression::evaluate_all(arguments, row, work)?[0].as_number());
         match self.body {

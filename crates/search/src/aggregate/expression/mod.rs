@@ -22,7 +22,7 @@ use function::Function;
 const NODE_NS: usize = 8;
 
 /// A parsed expression, with its properties resolved to slots.
-pub enum Expression {
+pub(crate) enum Expression {
     Constant(Value),
     Property {
         slot: usize,
@@ -37,7 +37,7 @@ pub enum Expression {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Operator {
+pub(crate) enum Operator {
     Or,
     And,
     Equal,
@@ -55,15 +55,15 @@ pub enum Operator {
 }
 
 /// A callback that resolves a property name to its slot in the row.
-pub type Resolve<'a> = &'a mut dyn FnMut(&[u8]) -> Result<usize, CommandError>;
+pub(crate) type Resolve<'a> = &'a mut dyn FnMut(&[u8]) -> Result<usize, CommandError>;
 
 impl Expression {
-    pub fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandError> {
+    pub(crate) fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandError> {
         parser::parse(text, resolve)
     }
 
     /// Makes the expression read the first match from each slot that `holds_array`.
-    pub fn mark_arrays(&mut self, holds_array: &dyn Fn(usize) -> bool) {
+    pub(crate) fn mark_arrays(&mut self, holds_array: &dyn Fn(usize) -> bool) {
         match self {
             Expression::Constant(_) => {}
             Expression::Property { slot, is_array, .. } => *is_array = holds_array(*slot),
@@ -83,7 +83,7 @@ impl Expression {
     }
 
     /// Evaluates the expression on `row`. Reading a missing property is an error, except in `exists`.
-    pub fn evaluate(&self, row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
+    pub(crate) fn evaluate(&self, row: &[Value], work: &mut Work) -> Result<Value, CommandError> {
         work.charge(NODE_NS)?;
         match self {
             Expression::Constant(value) => Ok(value.clone()),

@@ -40,7 +40,7 @@ struct Parser<'a, 'b> {
     resolve: Resolve<'b>,
 }
 
-pub fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandError> {
+pub(crate) fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandError> {
     let mut parser = Parser { text, offset: 0, depth: 0, resolve };
     let expression = parser.expression(0)?;
     if parser.rest().is_empty() { Ok(expression) } else { Err(parser.syntax_error()) }

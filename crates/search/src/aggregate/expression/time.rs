@@ -1,10 +1,10 @@
 //! Dates in UTC, with the conversions of `strftime` and `strptime` in the C locale.
 
-pub const MINUTE: i64 = 60;
-pub const HOUR: i64 = 60 * MINUTE;
-pub const DAY: i64 = 24 * HOUR;
+pub(crate) const MINUTE: i64 = 60;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
 /// The estimated time to format one byte of a pattern. It is also an upper bound of the output bytes per pattern byte.
-pub const PATTERN_BYTE_NS: usize = 32;
+pub(crate) const PATTERN_BYTE_NS: usize = 32;
 
 /// The largest supported distance from 1970, in seconds. Beyond it, the year does not fit into 32 bits.
 const SECONDS_MAX: f64 = 6.7e16;
@@ -25,7 +25,7 @@ const MONTHS: [&str; 12] = [
 ];
 
 /// A Unix time with its date. Months and days count from 1.
-pub struct DateTime {
+pub(crate) struct DateTime {
     pub unix: i64,
     pub year: i64,
     pub month: i64,
@@ -48,7 +48,7 @@ struct Fields {
 
 impl DateTime {
     /// The date of a Unix time. None if the time is out of range.
-    pub fn at(seconds: f64) -> Option<DateTime> {
+    pub(crate) fn at(seconds: f64) -> Option<DateTime> {
         let unix = (seconds.abs() <= SECONDS_MAX).then_some(seconds as i64)?;
         let days = unix.div_euclid(DAY);
         // 400 years have 146,097 days, so the estimate is off by at most one year.
@@ -59,17 +59,17 @@ impl DateTime {
     }
 
     /// The day of the week, with 0 for Sunday.
-    pub fn weekday(&self) -> i64 {
+    pub(crate) fn weekday(&self) -> i64 {
         (self.unix.div_euclid(DAY) + 4).rem_euclid(7)
     }
 
     /// The day of the year, with 0 for January 1.
-    pub fn day_of_year(&self) -> i64 {
+    pub(crate) fn day_of_year(&self) -> i64 {
         self.unix.div_euclid(DAY) - days_to(self.year, 1)
     }
 
     /// Appends the time, formatted by a pattern. An unknown conversion is copied.
-    pub fn format(&self, mut pattern: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn format(&self, mut pattern: &[u8], out: &mut Vec<u8>) {
         while let Some(&first) = pattern.first() {
             let (flag, conversion, len) = match *pattern {
                 [b'%', flag @ (b'-' | b'_' | b'0' | b'E' | b'O'), conversion, ..] => (flag, conversion, 3),
@@ -144,7 +144,7 @@ impl DateTime {
 
 /// Parses the beginning of a text into a Unix time. As in RediSearch, a time zone is read but not applied, and absent
 /// fields default to day 0 of January 1900.
-pub fn parse(mut text: &[u8], pattern: &[u8]) -> Option<i64> {
+pub(crate) fn parse(mut text: &[u8], pattern: &[u8]) -> Option<i64> {
     let mut fields = Fields { year: 1900, month: 1, ..Fields::default() };
     fields.read(&mut text, pattern)?;
     let hour = if fields.is_twelve_hour { fields.hour % 12 + 12 * i64::from(fields.is_afternoon) } else { fields.hour };

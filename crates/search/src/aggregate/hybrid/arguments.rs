@@ -41,7 +41,7 @@ struct Clauses<'a> {
 
 impl Request {
     /// Parses the arguments after the index name.
-    pub fn parse(schema: &Schema, args: &[&[u8]]) -> Result<Request, CommandError> {
+    pub(crate) fn parse(schema: &Schema, args: &[&[u8]]) -> Result<Request, CommandError> {
         let mut args = args;
         let clauses = Clauses::parse(&mut args)?;
         let argv = [&[clauses.text], args].concat();

@@ -6,9 +6,9 @@ use crate::results::load::format_number;
 use crate::schema::Metric;
 
 /// A document's rank, from 1, and its score in the text search; then its rank and distance in the vector search.
-pub type Ranks = [Option<(usize, f64)>; 2];
+pub(crate) type Ranks = [Option<(usize, f64)>; 2];
 
-pub struct Fusion {
+pub(crate) struct Fusion {
     pub method: Method,
     pub metric: Metric,
     /// The names of the two searches in explanations.
@@ -17,7 +17,7 @@ pub struct Fusion {
 }
 
 #[derive(Clone, Copy)]
-pub enum Method {
+pub(crate) enum Method {
     /// Reciprocal rank fusion, with its constant.
     Rrf(f64),
     /// A weighted sum of the scores, with ALPHA and BETA.
@@ -26,7 +26,7 @@ pub enum Method {
 
 impl Fusion {
     /// Fills the slots of the scores and of the explanation.
-    pub fn score(&self, mut ranks: Ranks, row: &mut [Value]) {
+    pub(crate) fn score(&self, mut ranks: Ranks, row: &mut [Value]) {
         if let Some((_, distance)) = &mut ranks[1] {
             *distance = match self.metric {
                 Metric::L2 => 1.0 / (1.0 + *distance),

@@ -26,17 +26,17 @@ const JOIN_NS: usize = 300;
 
 /// The first slots of a row, after its key.
 pub(super) mod slot {
-    pub const DOC: usize = 1;
-    pub const TEXT: usize = 2;
+    pub(crate) const DOC: usize = 1;
+    pub(crate) const TEXT: usize = 2;
     /// The distance, which the fusion replaces with the vector score.
-    pub const VECTOR: usize = 3;
-    pub const FUSED: usize = 4;
-    pub const EXPLANATION: usize = 5;
-    pub const SCORES: [usize; 3] = [TEXT, VECTOR, FUSED];
+    pub(crate) const VECTOR: usize = 3;
+    pub(crate) const FUSED: usize = 4;
+    pub(crate) const EXPLANATION: usize = 5;
+    pub(crate) const SCORES: [usize; 3] = [TEXT, VECTOR, FUSED];
 }
 
 /// A parsed FT.HYBRID.
-pub struct Request {
+pub(crate) struct Request {
     /// The text search and the vector search.
     searches: [Rc<super::Request>; 2],
     fusion: Fusion,
@@ -44,14 +44,14 @@ pub struct Request {
 }
 
 /// Runs the two searches on one shard, one after the other.
-pub struct Collector {
+pub(crate) struct Collector {
     request: Rc<Request>,
     running: super::Collector,
     text: Option<Partial>,
 }
 
 /// Fuses the results of all shards, runs the pipeline and writes the reply.
-pub struct Merger {
+pub(crate) struct Merger {
     request: Rc<Request>,
     searches: [super::Merger; 2],
     /// The number of rows taken from each search.
@@ -65,18 +65,18 @@ pub struct Merger {
 }
 
 impl Request {
-    pub fn timeout_ms(&self) -> Option<u64> {
+    pub(crate) fn timeout_ms(&self) -> Option<u64> {
         self.pipeline.timeout_ms()
     }
 }
 
 impl Collector {
-    pub fn new(request: Rc<Request>, index: &Index) -> Result<Collector, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, index: &Index) -> Result<Collector, CommandError> {
         let running = super::Collector::new(request.searches[0].clone(), index, Shards::Several)?;
         Ok(Collector { request, running, text: None })
     }
 
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &Index,
         scope: Scope<'_>,
@@ -94,7 +94,7 @@ impl Collector {
 }
 
 impl Merger {
-    pub fn new(request: Rc<Request>, partials: Vec<[Partial; 2]>) -> Result<Merger, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, partials: Vec<[Partial; 2]>) -> Result<Merger, CommandError> {
         let (texts, vectors) = partials.into_iter().map(<(Partial, Partial)>::from).unzip();
         let [text, vector] = request.searches.clone();
         Ok(Merger {
@@ -110,7 +110,7 @@ impl Merger {
     }
 
     /// Continues for about `budget`. Once this returns `Done`, writing the reply cannot fail.
-    pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         if self.pipeline.is_none() {
             if self.join(0, budget)? == Progress::More
                 || self.join(1, budget)? == Progress::More
@@ -125,7 +125,7 @@ impl Merger {
     }
 
     /// Writes the next part of the reply, after `step` is done.
-    pub fn write(&mut self, reply: &mut Reply<'_>, elapsed_ms: f64, budget: &mut Budget) -> Progress {
+    pub(crate) fn write(&mut self, reply: &mut Reply<'_>, elapsed_ms: f64, budget: &mut Budget) -> Progress {
         let pipeline = self.pipeline.as_mut().expect("the rows are fused");
         if !std::mem::replace(&mut self.is_header_written, true) {
             reply.map(4);

@@ -25,7 +25,7 @@ const EXTRA_CANDIDATES: usize = 8;
 const PREFETCH_DISTANCE: usize = 4;
 const HEAP_NS: usize = 60;
 
-pub struct KnnSearch {
+pub(crate) struct KnnSearch {
     field: FieldId,
     k: usize,
     ef_runtime: Option<usize>,
@@ -57,7 +57,7 @@ struct BruteForce {
 }
 
 impl KnnSearch {
-    pub fn new(index: &Index, knn: &Knn, condition: &Node) -> KnnSearch {
+    pub(crate) fn new(index: &Index, knn: &Knn, condition: &Node) -> KnnSearch {
         let Knn { field, k, ef_runtime, .. } = *knn;
         let has_filter = *condition != Node::All;
         let vectors = if k > 0 { index.vectors(field) } else { None };
@@ -86,11 +86,11 @@ impl KnnSearch {
         KnnSearch { field, k, ef_runtime, has_filter, phase, results: Vec::new(), emitted: 0 }
     }
 
-    pub fn has_filter(&self) -> bool {
+    pub(crate) fn has_filter(&self) -> bool {
         self.has_filter
     }
 
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         filter: &mut Filter,
         index: &Index,

@@ -31,7 +31,7 @@ use terms::Concordance;
 
 /// The maximum number of terms that the patterns of one query expand to. Further patterns are checked document by
 /// document.
-pub const EXPANSIONS_MAX: usize = 65_536;
+pub(crate) const EXPANSIONS_MAX: usize = 65_536;
 /// A window is narrowed until it is expected to hold at most this many postings.
 const WINDOW_POSTINGS_MAX: usize = 8192;
 /// The work limit for evaluating word positions (spans) in one document, which cannot be interrupted: a fixed number of
@@ -166,7 +166,7 @@ impl Matcher {
     }
 
     /// The distance aliases of the KNN clause (first) and of vector ranges, in the order of `Match::distances`.
-    pub fn distance_names(&self) -> &[Vec<u8>] {
+    pub(crate) fn distance_names(&self) -> &[Vec<u8>] {
         &self.distance_names
     }
 

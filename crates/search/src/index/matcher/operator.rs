@@ -21,7 +21,7 @@ use crate::{Budget, Progress};
 /// The estimated time that any operator takes per window.
 const WINDOW_NS: usize = 80;
 
-pub struct Operator {
+pub(crate) struct Operator {
     kind: Kind,
     weight: f64,
     /// The operator's position among its siblings in the query text. Intersections reorder their children.
@@ -34,7 +34,7 @@ pub struct Operator {
 
 /// The estimates for a prepared operator.
 #[derive(Clone, Copy)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// An upper bound on the number of documents in the operator's bitmaps.
     pub estimate: usize,
     /// The total number of postings that the operator reads.
@@ -65,7 +65,7 @@ enum Kind {
     },
 }
 
-pub struct Compiler<'a> {
+pub(crate) struct Compiler<'a> {
     pub index: &'a Index,
     pub language: Language,
     pub expander: Expander,
@@ -77,7 +77,7 @@ pub struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    pub fn compile(&mut self, node: &Node) -> Result<Operator, CommandError> {
+    pub(crate) fn compile(&mut self, node: &Node) -> Result<Operator, CommandError> {
         Ok(Operator::new(match node {
             Node::All => Kind::All,
             Node::Nothing => Kind::Or(Vec::new()),
@@ -221,27 +221,33 @@ impl Operator {
         Operator { kind, weight: 1.0, ordinal: 0, bitmap: Box::new(Bitmap::EMPTY), plan: None }
     }
 
-    pub fn bitmap(&self) -> &Bitmap {
+    pub(crate) fn bitmap(&self) -> &Bitmap {
         &self.bitmap
     }
 
-    pub fn postings(&self) -> usize {
+    pub(crate) fn postings(&self) -> usize {
         self.plan.map_or(0, |plan| plan.postings)
     }
 
-    pub fn estimate(&self) -> usize {
+    pub(crate) fn estimate(&self) -> usize {
         self.plan.map_or(usize::MAX, |plan| plan.estimate)
     }
 
     /// Must the documents in the operator's bitmap be evaluated one by one, even without scores?
     #[inline]
-    pub fn needs_visit(&self) -> bool {
+    pub(crate) fn needs_visit(&self) -> bool {
         self.plan.is_none_or(|plan| !plan.is_exact)
     }
 
     /// Expands the operator's patterns into terms, and collects the documents of its narrow ranges. `bound` is an upper
     /// bound on the number of candidate documents. `expansions` is what remains of the query's limit on expansions.
-    pub fn prepare(&mut self, index: &Index, bound: usize, expansions: &mut usize, budget: &mut Budget) -> Progress {
+    pub(crate) fn prepare(
+        &mut self,
+        index: &Index,
+        bound: usize,
+        expansions: &mut usize,
+        budget: &mut Budget,
+    ) -> Progress {
         if self.plan.is_none() && !budget.is_spent() {
             self.plan = self.try_plan(index, bound, expansions, budget);
         }
@@ -297,7 +303,7 @@ impl Operator {
     }
 
     /// A lower bound on the next matching document at or after `from`. None if no such document can match.
-    pub fn next_candidate(&self, index: &Index, from: DocId) -> Option<DocId> {
+    pub(crate) fn next_candidate(&self, index: &Index, from: DocId) -> Option<DocId> {
         match &self.kind {
             Kind::All | Kind::Not(_) | Kind::Optional(_) | Kind::VectorRange { .. } => Some(from),
             Kind::And(children) => children.iter().try_fold(from, |from, child| child.next_candidate(index, from)),
@@ -310,7 +316,7 @@ impl Operator {
     }
 
     /// Sets the bitmap to the candidates that may match. Windows must be filled in ascending order.
-    pub fn fill(
+    pub(crate) fn fill(
         &mut self,
         index: &Index,
         window: &Range<DocId>,
@@ -362,7 +368,7 @@ impl Operator {
     /// The operator's contribution to the document's score, or None if the document does not match. The contribution is
     /// zero without `scoring`.
     #[inline]
-    pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
+    pub(crate) fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
         visit.cost_ns += 4;
         if visit.has_bitmaps && !self.bitmap.contains(visit.doc) {
             return None;
@@ -381,7 +387,7 @@ impl Operator {
 
     /// Returns the operands between which the legacy scorers compute their proximity penalty (see `score::slop`), and
     /// the operand count that the penalty uses if there are no distances.
-    pub fn parts(&mut self) -> (&mut [Operator], usize) {
+    pub(crate) fn parts(&mut self) -> (&mut [Operator], usize) {
         match &mut self.kind {
             Kind::And(children) => {
                 let count = children.len();
@@ -394,7 +400,7 @@ impl Operator {
     }
 
     /// Appends the positions of the document's words that match the operator.
-    pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
+    pub(crate) fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
         match &mut self.kind {
             Kind::And(children) | Kind::Or(children) => {
                 for c in children.iter_mut() {
@@ -409,7 +415,7 @@ impl Operator {
 
     /// The position ranges (spans) at which the operator's words occur in the fields that it searches. None if a
     /// required word is missing. Conditions on non-text fields have no spans, and are assumed to hold.
-    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+    pub(crate) fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         if visit.abort_if_over_limit() {
             return None;
         }

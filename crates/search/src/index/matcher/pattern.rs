@@ -7,11 +7,11 @@ use crate::query::Pattern;
 use crate::resp::CommandError;
 
 /// The maximum length of a wildcard pattern. Matching takes time proportional to the lengths of both pattern and term.
-pub const WILDCARD_BYTES_MAX: usize = 256;
+pub(crate) const WILDCARD_BYTES_MAX: usize = 256;
 /// The maximum length of a fuzzy term.
 const FUZZY_BYTES_MAX: usize = 256;
 
-pub enum TermPattern {
+pub(crate) enum TermPattern {
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Box<Finder<'static>>),
@@ -22,7 +22,7 @@ pub enum TermPattern {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Symbol {
+pub(crate) enum Symbol {
     Byte(u8),
     AnyCharacter,
     AnyText,
@@ -30,7 +30,7 @@ pub enum Symbol {
 
 impl TermPattern {
     /// Compiles a pattern. None for an exact term, which needs no matching.
-    pub fn compile(pattern: &Pattern) -> Result<Option<TermPattern>, CommandError> {
+    pub(crate) fn compile(pattern: &Pattern) -> Result<Option<TermPattern>, CommandError> {
         Ok(Some(match pattern {
             Pattern::Exact(_) => return Ok(None),
             Pattern::Prefix(prefix) => TermPattern::Prefix(prefix.clone()),
@@ -48,7 +48,7 @@ impl TermPattern {
     }
 
     /// The bytes that every matching term starts with.
-    pub fn prefix(&self) -> &[u8] {
+    pub(crate) fn prefix(&self) -> &[u8] {
         match self {
             TermPattern::Prefix(prefix) | TermPattern::Wildcard(prefix, _) => prefix,
             TermPattern::Suffix(_) | TermPattern::Infix(_) | TermPattern::Fuzzy(..) => &[],
@@ -56,7 +56,7 @@ impl TermPattern {
     }
 
     /// Whether a term matches the pattern. The empty term never does.
-    pub fn matches(&self, term: &[u8]) -> bool {
+    pub(crate) fn matches(&self, term: &[u8]) -> bool {
         match self {
             _ if term.is_empty() => false,
             TermPattern::Prefix(prefix) => term.starts_with(prefix),
@@ -70,7 +70,7 @@ impl TermPattern {
     }
 
     /// The estimated time of `matches`, including the access to the term.
-    pub fn cost_ns(&self, term: &[u8]) -> usize {
+    pub(crate) fn cost_ns(&self, term: &[u8]) -> usize {
         match self {
             TermPattern::Wildcard(_, symbols) => 20 + term.len() * (1 + symbols.len() / 4),
             TermPattern::Fuzzy(word, edits) => 20 + ((8 + word.len().min(term.len()) / 4) << (2 * edits.min(&4))),

@@ -7,10 +7,10 @@ use std::ops::Range;
 use crate::query::Proximity;
 
 /// The word positions of an operand's occurrences, in ascending order. No two overlap.
-pub type Spans = Vec<Range<usize>>;
+pub(crate) type Spans = Vec<Range<usize>>;
 
 /// Sorts spans, and joins those that overlap.
-pub fn normalized(mut spans: Spans) -> Spans {
+pub(crate) fn normalized(mut spans: Spans) -> Spans {
     spans.sort_by_key(|span| span.start);
     spans.dedup_by(|next, kept| {
         let overlaps = next.start < kept.end;
@@ -23,7 +23,7 @@ pub fn normalized(mut spans: Spans) -> Spans {
 }
 
 /// Can one span of each operand be chosen so that they satisfy `proximity`? Every operand must have at least one span.
-pub fn holds(proximity: Proximity, operands: &[Spans]) -> bool {
+pub(crate) fn holds(proximity: Proximity, operands: &[Spans]) -> bool {
     let slop = proximity.slop.unwrap_or(usize::MAX);
     match operands {
         [] => true,

@@ -21,7 +21,7 @@ use crate::types::geo::Point;
 const NARROW_SHARE: usize = 4;
 const DISTANCE_NS: usize = 40;
 
-pub struct RangeScan {
+pub(crate) struct RangeScan {
     field: FieldId,
     condition: Condition,
     /// The ranges of the sorted values that remain to be collected, in descending order.
@@ -41,7 +41,7 @@ enum Access {
 }
 
 impl RangeScan {
-    pub fn between(field: FieldId, min: Bound<f64>, max: Bound<f64>) -> RangeScan {
+    pub(crate) fn between(field: FieldId, min: Bound<f64>, max: Bound<f64>) -> RangeScan {
         // An exclusive bound at the opposite infinity admits no value. It becomes NaN, which makes the range empty.
         let inclusive = |bound, unbounded: f64, inward: fn(f64) -> f64| match bound {
             Bound::Unbounded => unbounded,
@@ -54,7 +54,7 @@ impl RangeScan {
         RangeScan { field, condition: Condition::Between(range), spans, access: Access::Undecided }
     }
 
-    pub fn within(field: FieldId, centre: Point, radius_m: f64) -> RangeScan {
+    pub(crate) fn within(field: FieldId, centre: Point, radius_m: f64) -> RangeScan {
         let cover = if centre.is_valid() && radius_m >= 0.0 { geohash::cover(centre, radius_m) } else { Vec::new() };
         let spans = cover.iter().rev().map(|hashes| span(*hashes.start() as f64, *hashes.end() as f64)).collect();
         RangeScan {
@@ -67,7 +67,7 @@ impl RangeScan {
 
     /// Collects the documents of a narrow range. None if the budget is spent first. Each block of collected documents
     /// counts toward the query's expansion limit, which bounds their memory.
-    pub fn prepare(
+    pub(crate) fn prepare(
         &mut self,
         index: &Index,
         bound: usize,
@@ -121,13 +121,13 @@ impl RangeScan {
         is_within.then_some(count)
     }
 
-    pub fn next_candidate(&self, from: DocId) -> Option<DocId> {
+    pub(crate) fn next_candidate(&self, from: DocId) -> Option<DocId> {
         if let Access::Collected(docs) = &self.access { docs.next(from) } else { Some(from) }
     }
 
     /// Removes candidates that do not match. Geo distances that were not collected in advance are checked later by
     /// `matches`.
-    pub fn retain(&self, index: &Index, window: &Range<DocId>, bitmap: &mut Bitmap, budget: &mut Budget) {
+    pub(crate) fn retain(&self, index: &Index, window: &Range<DocId>, bitmap: &mut Bitmap, budget: &mut Budget) {
         match (&self.access, &self.condition, index.numbers(self.field)) {
             (Access::Collected(docs), ..) => bitmap.combine(docs.block(window.start), |all, found| all & found),
             (_, Condition::Between(range), Some(numbers)) => retain_between(numbers, range, window, bitmap, budget),
@@ -135,7 +135,7 @@ impl RangeScan {
         }
     }
 
-    pub fn matches(&self, visit: &mut Visit<'_>) -> bool {
+    pub(crate) fn matches(&self, visit: &mut Visit<'_>) -> bool {
         let values = visit.index.numbers(self.field).map_or(&[][..], |numbers| numbers.values(visit.doc));
         visit.cost_ns += values.len() * if let Condition::Within(..) = self.condition { DISTANCE_NS } else { 10 };
         !visit.is_expired(self.field) && values.iter().any(|&value| self.condition.accepts(value))

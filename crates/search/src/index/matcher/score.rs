@@ -15,14 +15,14 @@ const B: f64 = 0.75;
 const LEGACY_B: f64 = 0.5;
 
 /// A scorer with the statistics of the index when the query began.
-pub struct Scoring {
+pub(crate) struct Scoring {
     scorer: Scorer,
     documents: f64,
     average_length: f64,
 }
 
 /// The state of a `Rescorer`.
-pub enum Rescoring {
+pub(crate) enum Rescoring {
     /// The highest score of the query on this shard.
     Norm(f64),
     Tanh(f64),
@@ -31,7 +31,7 @@ pub enum Rescoring {
 }
 
 impl Rescoring {
-    pub fn new(rescorer: Rescorer, options: &QueryOptions) -> Rescoring {
+    pub(crate) fn new(rescorer: Rescorer, options: &QueryOptions) -> Rescoring {
         match rescorer {
             Rescorer::Norm => Rescoring::Norm(0.0),
             Rescorer::Tanh => Rescoring::Tanh(options.tanh_factor as f64),
@@ -39,7 +39,7 @@ impl Rescoring {
         }
     }
 
-    pub fn score(&self, index: &Index, found: &Match<'_>, budget: &mut Budget) -> f64 {
+    pub(crate) fn score(&self, index: &Index, found: &Match<'_>, budget: &mut Budget) -> f64 {
         match self {
             Rescoring::Norm(highest) if *highest > 0.0 => (found.score / highest).min(1.0),
             Rescoring::Norm(_) => 0.0,
@@ -57,13 +57,13 @@ impl Rescoring {
 }
 
 impl Scoring {
-    pub fn new(index: &Index, scorer: Scorer) -> Scoring {
+    pub(crate) fn new(index: &Index, scorer: Scorer) -> Scoring {
         let documents = index.documents.live.len().max(1) as f64;
         Scoring { scorer, documents, average_length: index.text.total_length() as f64 / documents }
     }
 
     /// The inverse document frequency of a term, from the number of documents that contain it.
-    pub fn idf(&self, documents: usize) -> f64 {
+    pub(crate) fn idf(&self, documents: usize) -> f64 {
         let containing = (documents as f64).clamp(1.0, self.documents);
         match self.scorer {
             Scorer::Bm25Std => (1.0 + (self.documents - containing + 0.5) / (containing + 0.5)).ln(),
@@ -73,7 +73,7 @@ impl Scoring {
 
     /// The score of one term in a document.
     #[inline]
-    pub fn term(&self, index: &Index, doc: DocId, idf: f64, frequency: u32) -> f64 {
+    pub(crate) fn term(&self, index: &Index, doc: DocId, idf: f64, frequency: u32) -> f64 {
         let frequency = f64::from(frequency);
         if self.scorer != Scorer::Bm25Std {
             return self.legacy_term(idf, frequency);
@@ -85,19 +85,19 @@ impl Scoring {
     }
 
     /// The score of a condition on a number, a location or a missing field.
-    pub fn condition(&self) -> f64 {
+    pub(crate) fn condition(&self) -> f64 {
         self.legacy_term(1.0, 1.0)
     }
 
     /// The combined score of two alternatives that both match.
     #[inline]
-    pub fn either(&self, left: f64, right: f64) -> f64 {
+    pub(crate) fn either(&self, left: f64, right: f64) -> f64 {
         if self.scorer == Scorer::DisMax { left.max(right) } else { left + right }
     }
 
     /// The final score of a document, computed from `sum`, the total of the operators' scores. It is never NaN.
     #[inline]
-    pub fn finish(&self, root: &mut Operator, visit: &mut Visit<'_>, sum: f64) -> f64 {
+    pub(crate) fn finish(&self, root: &mut Operator, visit: &mut Visit<'_>, sum: f64) -> f64 {
         let index = visit.index;
         let own_score = *index.documents.scores.get(visit.doc);
         let document_score = if own_score.is_nan() { index.schema.default_score } else { own_score };

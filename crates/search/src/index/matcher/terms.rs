@@ -32,20 +32,20 @@ const SPAN_NS: usize = 40;
 
 /// The dictionary in which a term is looked up.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     Words,
     Stems,
     Tags(FieldId),
 }
 
-pub enum Selector {
+pub(crate) enum Selector {
     /// A list of distinct exact terms.
     Exact(Vec<Vec<u8>>),
     Pattern(TermPattern),
 }
 
 /// Matches the documents that have any of the selected terms in any of the fields.
-pub struct TermScan {
+pub(crate) struct TermScan {
     source: Source,
     /// The searched fields, in ascending order.
     fields: Vec<FieldId>,
@@ -94,13 +94,13 @@ struct Hit {
 /// An index of the occurrences of each word and stem in one document. It saves a query with many terms from reading the
 /// document's whole record for each term.
 #[derive(Default)]
-pub struct Concordance {
+pub(crate) struct Concordance {
     words: BTreeMap<TermId, Vec<(FieldId, usize)>>,
     stems: BTreeMap<TermId, Vec<(FieldId, usize)>>,
 }
 
 /// Consecutive words within one value of a field.
-pub struct Phrase {
+pub(crate) struct Phrase {
     fields: Vec<FieldId>,
     words: Vec<Vec<u8>>,
     /// An index version, and the encoded IDs of the phrase's words at that version. The inner None means that a word is
@@ -110,7 +110,7 @@ pub struct Phrase {
 
 impl Selector {
     /// The exact terms among the patterns.
-    pub fn exact<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Selector {
+    pub(crate) fn exact<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Selector {
         let exact = |pattern: &Pattern| if let Pattern::Exact(term) = pattern { Some(term.clone()) } else { None };
         let mut terms: Vec<_> = patterns.into_iter().filter_map(exact).collect();
         terms.sort_unstable();
@@ -130,7 +130,7 @@ impl Source {
 }
 
 impl TermScan {
-    pub fn new(index: &Index, source: Source, fields: &[FieldId], selector: Selector) -> TermScan {
+    pub(crate) fn new(index: &Index, source: Source, fields: &[FieldId], selector: Selector) -> TermScan {
         let mut fields = fields.to_vec();
         fields.sort_unstable();
         let mut field_bits = 0;
@@ -164,12 +164,12 @@ impl TermScan {
         }
     }
 
-    pub fn has_pattern(&self) -> bool {
+    pub(crate) fn has_pattern(&self) -> bool {
         matches!(self.selector, Selector::Pattern(_))
     }
 
     /// Selects the dictionary terms that the operator matches. Returns None if the budget is spent first.
-    pub fn prepare(
+    pub(crate) fn prepare(
         &mut self,
         index: &Index,
         bound: usize,
@@ -252,7 +252,7 @@ impl TermScan {
         State::Selected
     }
 
-    pub fn next_candidate(&self, from: DocId) -> Option<DocId> {
+    pub(crate) fn next_candidate(&self, from: DocId) -> Option<DocId> {
         match self.state {
             State::Abandoned => Some(from),
             _ => self.queue.peek().map(|Reverse((next, _))| from.max(*next)),
@@ -260,7 +260,7 @@ impl TermScan {
     }
 
     /// Removes the candidates that have none of the terms.
-    pub fn retain(
+    pub(crate) fn retain(
         &mut self,
         index: &Index,
         window: &Range<DocId>,
@@ -304,7 +304,7 @@ impl TermScan {
 
     /// The score if the document matches. With `is_known`, the current window's bitmap has already proved the match.
     #[inline]
-    pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
+    pub(crate) fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
         let from_hits = if is_known { scoring.and_then(|scoring| self.score_hits(visit, scoring)) } else { None };
         from_hits.or_else(|| self.score_posting(visit, scoring).unwrap_or_else(|| self.score_record(visit, scoring)))
     }
@@ -365,14 +365,14 @@ impl TermScan {
     }
 
     /// Appends the positions of the selected words in the document's text.
-    pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
+    pub(crate) fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
         if !matches!(self.source, Source::Tags(_)) {
             self.occurrences(visit, |occurrence| out.push(occurrence.position));
         }
     }
 
     /// See `Operator::spans`.
-    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+    pub(crate) fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         if matches!(self.source, Source::Tags(_)) {
             return Some(Vec::new());
         }
@@ -526,13 +526,13 @@ fn read_window(
 }
 
 impl Phrase {
-    pub fn new(fields: &[FieldId], words: &[Vec<u8>]) -> Phrase {
+    pub(crate) fn new(fields: &[FieldId], words: &[Vec<u8>]) -> Phrase {
         let mut fields = fields.to_vec();
         fields.sort_unstable();
         Phrase { fields, words: words.to_vec(), resolved: None }
     }
 
-    pub fn occurs(&mut self, visit: &mut Visit<'_>) -> bool {
+    pub(crate) fn occurs(&mut self, visit: &mut Visit<'_>) -> bool {
         self.resolve(visit);
         let Some((_, Some(phrase))) = &self.resolved else { return false };
         visit.index.text.values(visit.doc).any(|(field, words)| {
@@ -542,7 +542,7 @@ impl Phrase {
     }
 
     /// See `Operator::spans`.
-    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+    pub(crate) fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
         self.resolve(visit);
         let Some((_, Some(phrase))) = &self.resolved else { return None };
         let mut spans = Vec::new();

@@ -218,7 +218,7 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
 
 /// Seals a backup whose BACKUP SEAL was issued in a transaction. It blocks until the background job has finished, so
 /// that the reply is not sent earlier.
-pub fn seal_after_turn(server: &mut Server) {
+pub(crate) fn seal_after_turn(server: &mut Server) {
     if server.persistence.backup.seals_after_turn {
         server.persistence.backup.seals_after_turn = false;
         // A failure is reported only by BACKUP STATUS and the log, because the client's reply is already buffered

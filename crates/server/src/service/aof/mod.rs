@@ -119,7 +119,7 @@ pub(super) fn start_background(persistence: &mut Persistence, host: &mut dyn Hos
 ///
 /// # Errors
 /// If the files cannot be written.
-pub fn open_at_start(server: &mut Server, from: LoadedFrom) -> io::Result<()> {
+pub(crate) fn open_at_start(server: &mut Server, from: LoadedFrom) -> io::Result<()> {
     prepare(&mut PersistenceContext::of(server))?;
     let disk = server.host.disk();
     let mut manifest = std::mem::take(&mut server.persistence.aof.manifest);
@@ -659,7 +659,7 @@ pub(super) fn write_now(server: &mut Server) {
 
 /// Writes all buffered commands and waits until any new manifest is installed, so that the files are as they would be
 /// if the server shut down now.
-pub fn settle_files(server: &mut Server) {
+pub(crate) fn settle_files(server: &mut Server) {
     write_now(server);
     wait_for_background(server);
 }

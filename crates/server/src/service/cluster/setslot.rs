@@ -248,7 +248,7 @@ fn revoke(
 
 /// Sends the state of all migrating and importing slots to the replicas, because a replica has come online. Pending
 /// changes are sent again afterwards; otherwise the replicas would interpret that state as revoking them.
-pub fn tell_all(
+pub(crate) fn tell_all(
     sync: Option<&SyncReplication>,
     replication: &Replication,
     cluster: Option<&Cluster>,

@@ -272,7 +272,7 @@ pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event
 }
 
 /// Disconnects all replicas. They reconnect and request a resync.
-pub fn disconnect_all(cx: &mut ReplicationContext<'_>) {
+pub(crate) fn disconnect_all(cx: &mut ReplicationContext<'_>) {
     let clients: Vec<u64> = cx.replication.replicas.attached().map(|(client, _)| client).collect();
     for client in clients {
         cx.clients.close(cx.actions, ClientId(client), DISCARD_OUTPUT);
@@ -362,7 +362,7 @@ fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
 
 /// Schedules a write to every replica that has data pending, and disconnects those that cannot apply their data. Also
 /// trims the log, and spills it to disk if it exceeds its memory limit.
-pub fn wake_replicas(server: &mut Server) {
+pub(crate) fn wake_replicas(server: &mut Server) {
     older_replicas::disconnect_before_write(server);
     server.replication.trim(server.config.repl_backlog_size as u64);
     if let Some(memory_max) = exceeded_memory_max(server) {
@@ -464,7 +464,7 @@ pub fn acknowledge(
 }
 
 /// Unblocks the clients in WAIT and WAITAOF whose writes have the requested acknowledgements.
-pub fn wake_waiting(server: &mut Server) {
+pub(crate) fn wake_waiting(server: &mut Server) {
     let mut waiting = std::mem::take(&mut server.waiters.replicas);
     waiting.retain(|&id, wait| {
         // The kind of reply identifies the command in which a client is blocked. A client that has left it is dropped
@@ -643,7 +643,7 @@ fn enforce_output_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
 
 /// Shrinks the log, because the process is near its memory limit. First releases the part that is retained for
 /// disconnected replicas. If more than `EXCESS_MIN` remains beyond the backlog, disconnects the replica that lags most.
-pub fn release_log(cx: &mut ReplicationContext<'_>) {
+pub(crate) fn release_log(cx: &mut ReplicationContext<'_>) {
     if !cx.replication.places.is_empty() {
         spill::forget_lost_replicas(cx.replication, ReplOffset::MAX);
         cx.replication.trim(cx.config.repl_backlog_size as u64);

@@ -831,7 +831,7 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
 
 /// Aborts the exports that still accept writes. A paused export does not grow, and its target may already own the
 /// slots.
-pub fn abort_for_memory(server: &mut Server) {
+pub(crate) fn abort_for_memory(server: &mut Server) {
     let growing = server.slot_moves.exports.iter().filter(|(_, export)| export.paused_at.is_none());
     for number in growing.map(|(number, _)| *number).collect::<Vec<_>>() {
         abort(server, number, "OOM: the source has no memory for the writes that the target has not read");

@@ -786,7 +786,7 @@ pub(crate) fn forget_replicated(cx: &mut MigrationContext<'_>) {
 
 /// Resolves inherited imports after this server becomes a master or loads its files. An import succeeds if the former
 /// master had claimed the slots, and is aborted otherwise.
-pub fn settle_imports(cx: &mut MigrationContext<'_>) {
+pub(crate) fn settle_imports(cx: &mut MigrationContext<'_>) {
     if cx.replication.is_replica() {
         return;
     }

@@ -119,7 +119,7 @@ pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat
 
 /// The acknowledgement to send, if the offset or the latest heartbeat has changed since the last one. It then counts as
 /// sent.
-pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
+pub(crate) fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
     let saving = &cx.sync_replication.as_ref()?.saving;
     let master = cx.replication.master.as_ref()?;
     // After a failed command this replica lacks a write, so an acknowledgement would be false.

@@ -26,12 +26,12 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub fn new(found: BTreeMap<Vec<u8>, Found>) -> Report {
+    pub(crate) fn new(found: BTreeMap<Vec<u8>, Found>) -> Report {
         Report { found, ..Report::default() }
     }
 
     /// Runs one step. Returns whether the reply is complete.
-    pub fn write(&mut self, selection: &Selection, reply: &mut Reply<'_>) -> bool {
+    pub(crate) fn write(&mut self, selection: &Selection, reply: &mut Reply<'_>) -> bool {
         let mut spent = 0;
         while spent < STEP_BUDGET {
             let Some(cost) = self.advance(selection, reply) else { return true };

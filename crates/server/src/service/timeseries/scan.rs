@@ -71,7 +71,13 @@ pub fn latest_of(db: &Db<'_>, series: &Series) -> Option<Sample> {
 impl Scan {
     /// With `holds_slots`, migrations wait from the first step until the scan is dropped. Only the scheduler puts a
     /// hold into effect and releases it, so such a scan must not run inside a command.
-    pub fn new(server: &mut Server, selection: Selection, caller: Caller, db: DbIndex, holds_slots: bool) -> Scan {
+    pub(crate) fn new(
+        server: &mut Server,
+        selection: Selection,
+        caller: Caller,
+        db: DbIndex,
+        holds_slots: bool,
+    ) -> Scan {
         Scan {
             candidates: server.keyspace.db(db).label_index().scan(&selection.filter),
             selection,
@@ -87,7 +93,7 @@ impl Scan {
     }
 
     /// Returns the result once it is complete.
-    pub fn step(&mut self, server: &mut Server) -> Result<Option<Partial>, Failure> {
+    pub(crate) fn step(&mut self, server: &mut Server) -> Result<Option<Partial>, Failure> {
         if self.holds_slots {
             self.hold.get_or_insert_with(|| server.search.holds.acquire());
         }

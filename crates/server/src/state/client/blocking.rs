@@ -62,7 +62,7 @@ pub enum TimeoutReply {
 impl TimeoutReply {
     /// Whether the command had already executed when its client blocked. If so, the call is already counted in the
     /// command statistics, and neither CLIENT UNBLOCK nor a role change unblocks the client.
-    pub fn is_afterwards(self) -> bool {
+    pub(crate) fn is_afterwards(self) -> bool {
         matches!(self, TimeoutReply::Freed | TimeoutReply::CarriedOut | TimeoutReply::NodesSaved)
             || matches!(self, TimeoutReply::Found { .. } | TimeoutReply::Searched { .. })
     }
@@ -263,7 +263,7 @@ impl Blocking {
     }
 
     /// Sets when a waiting client's command runs again though none of its keys changed.
-    pub fn set_retry(&mut self, client: ClientId, blocked: &mut Blocked, at: Option<MonoTime>) {
+    pub(crate) fn set_retry(&mut self, client: ClientId, blocked: &mut Blocked, at: Option<MonoTime>) {
         if let Some(before) = blocked.wakes_at() {
             self.deadlines.remove(&(before, client));
         }
@@ -306,7 +306,7 @@ impl Blocking {
     }
 
     /// Number of pairs of client and key in which deleting the key also wakes the client.
-    pub fn nokey_count(&self) -> usize {
+    pub(crate) fn nokey_count(&self) -> usize {
         self.on_nokey
     }
 

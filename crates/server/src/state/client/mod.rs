@@ -261,7 +261,7 @@ impl Client {
 
     /// The protocol in which messages are sent to this client.
     #[inline]
-    pub fn message_proto(&self) -> Proto {
+    pub(crate) fn message_proto(&self) -> Proto {
         self.own_proto.unwrap_or(self.proto)
     }
 
@@ -530,13 +530,6 @@ impl Clients {
     /// The IDs of all clients, oldest first.
     pub fn ids(&self) -> Vec<ClientId> {
         self.by_id.keys().copied().collect()
-    }
-
-    /// The client with the next higher ID after `id`, wrapping around to the first client. Used by iterations that
-    /// continue in a later turn.
-    pub fn next_after(&self, id: ClientId) -> Option<ClientId> {
-        let after = (std::ops::Bound::Excluded(id), std::ops::Bound::Unbounded);
-        self.by_id.range(after).next().or_else(|| self.by_id.iter().next()).map(|(&id, _)| id)
     }
 
     /// The next occupied index after `index`, wrapping around to the first.

@@ -123,7 +123,7 @@ pub fn follow(server: &mut Server) {
 
 /// Records the keys that a tracking client's command has read.
 #[cold]
-pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
+pub(crate) fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
     let Some(client) = server.clients.at(index) else { return };
     let reader = client.id;
@@ -203,7 +203,7 @@ fn forget_keys(keyspace: &mut Keyspace, tracking: &mut Tracking) {
 }
 
 /// Handles a change of all keys (FLUSHALL).
-pub fn invalidate_all(server: &mut Server) {
+pub(crate) fn invalidate_all(server: &mut Server) {
     forget_keys(&mut server.keyspace, &mut server.tracking);
     for id in server.clients.ids() {
         if server.clients.get_mut(id).is_some_and(|client| client.tracking.is_some()) {

@@ -17,7 +17,7 @@ use crate::state::{
 };
 
 /// Writes the reply for a client that is unblocked without being served from a key.
-pub fn write_timeout(
+pub(crate) fn write_timeout(
     replication: &Replication,
     aof: &Aof,
     clients: &mut Clients,
@@ -124,7 +124,7 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
 
 /// Counts a blocked client's call as completed, but keeps the client blocked, without a timeout, until `answer` is
 /// called with this reply.
-pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
+pub(crate) fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
     let Some(index) = server.clients.index_of(id) else { return };
     let Some(mut blocked) = server.clients.at(index).and_then(|client| client.blocked.take()) else { return };
     server.blocking.remove(id, &blocked);
@@ -201,7 +201,7 @@ pub(crate) fn wait(server: &mut Server, index: ClientIndex, reason: WaitReason, 
 }
 
 /// Makes a client wait until all values discarded so far are freed.
-pub fn wait_for_freeing(
+pub(crate) fn wait_for_freeing(
     clients: &mut Clients,
     keyspace: &Keyspace,
     awaiting_freed: &mut VecDeque<(u64, ClientId)>,
@@ -229,7 +229,7 @@ pub fn wake_freed(server: &mut Server) {
 
 /// Has a worker thread compute a client's reply. If no thread is available or the client may not block, the reply is
 /// written immediately.
-pub fn offload(
+pub(crate) fn offload(
     clients: &mut Clients,
     long_works: &mut LongWorks,
     host: &mut dyn Host,
@@ -282,14 +282,14 @@ pub fn wake_found(server: &mut Server) {
 }
 
 /// Blocks a client until the AOF background job has executed `orders` operations in total.
-pub fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: ClientIndex, orders: u64) {
+pub(crate) fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: ClientIndex, orders: u64) {
     if let Some(id) = wait_for(clients, index, TimeoutReply::CarriedOut) {
         waiters.aof_orders.push_back((orders, id));
     }
 }
 
 /// Replies to the clients whose requested AOF operations have been executed.
-pub fn wake_aof_waiters(server: &mut Server, done: u64) {
+pub(crate) fn wake_aof_waiters(server: &mut Server, done: u64) {
     while let Some(&(orders, id)) = server.waiters.aof_orders.front()
         && done >= orders
     {
@@ -299,7 +299,7 @@ pub fn wake_aof_waiters(server: &mut Server, done: u64) {
 }
 
 /// Sends an error to the client that waits for the AOF operation with exactly this sequence number.
-pub fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
+pub(crate) fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
     if let Some(at) = server.waiters.aof_orders.iter().position(|&(awaited, _)| awaited == orders)
         && let Some((_, id)) = server.waiters.aof_orders.remove(at)
     {
@@ -308,19 +308,19 @@ pub fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
 }
 
 /// Sends an error to all clients that wait for AOF operations.
-pub fn refuse_aof_waiters(server: &mut Server, error: &str) {
+pub(crate) fn refuse_aof_waiters(server: &mut Server, error: &str) {
     for (_, id) in std::mem::take(&mut server.waiters.aof_orders) {
         answer(server, id, TimeoutReply::CarriedOut, Some(error));
     }
 }
 
 /// Answers a client in WAITAOF, with `error` if it is given.
-pub fn wake_synced(server: &mut Server, offset: PropagationOffset, id: ClientId, error: Option<&str>) {
+pub(crate) fn wake_synced(server: &mut Server, offset: PropagationOffset, id: ClientId, error: Option<&str>) {
     answer(server, id, TimeoutReply::Synced { offset }, error);
 }
 
 /// Blocks a client until its change is saved in nodes.conf.
-pub fn wait_for_nodes_conf(
+pub(crate) fn wait_for_nodes_conf(
     clients: &mut Clients,
     awaiting_nodes_conf: &mut VecDeque<(Option<u64>, ClientId)>,
     index: ClientIndex,
@@ -336,7 +336,7 @@ pub fn wake_nodes_saved(server: &mut Server, id: ClientId, error: Option<&str>) 
 }
 
 /// Answers a client whose keys were being migrated to another server, with `error` if it is given.
-pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Option<&str>) {
+pub(crate) fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Option<&str>) {
     answer(server, id, TimeoutReply::Migrated { number }, error);
 }
 
@@ -381,7 +381,7 @@ pub fn forget_blocked(server: &mut Server, id: ClientId) {
 }
 
 /// Updates the keyspace's count of keys that clients are blocked on.
-pub fn note_listeners(server: &mut Server) {
+pub(crate) fn note_listeners(server: &mut Server) {
     server.keyspace.events.blocked_keys = server.blocking.key_count();
     tracking::follow(server);
 }

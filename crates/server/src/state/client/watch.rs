@@ -105,7 +105,7 @@ impl Watches {
 
     /// Compares a key's new state, `after`, with the state that each of its watchers recorded. If `is_same` accepts the
     /// recorded state, it is replaced by `after`. Otherwise `on_change` is called for that watcher.
-    pub fn review(
+    pub(crate) fn review(
         &mut self,
         place: &WatchedKey,
         after: Watched,
@@ -122,7 +122,7 @@ impl Watches {
     }
 
     /// All keys watched in a database.
-    pub fn in_db(&self, db: DbIndex) -> Vec<WatchedKey> {
+    pub(crate) fn in_db(&self, db: DbIndex) -> Vec<WatchedKey> {
         let range = (db, Vec::new())..(DbIndex(db.0 + 1), Vec::new());
         self.by_key.range(range).map(|(place, _)| place.clone()).collect()
     }

@@ -83,7 +83,7 @@ impl Log {
     }
 
     /// Logs a command if its value reaches the threshold (negative: never), keeping at most `len_max`.
-    pub fn add_if_over(&mut self, threshold: i64, len_max: usize, value: u64, entry: impl FnOnce() -> LogEntry) {
+    pub(crate) fn add_if_over(&mut self, threshold: i64, len_max: usize, value: u64, entry: impl FnOnce() -> LogEntry) {
         if threshold < 0 || value < threshold as u64 || len_max == 0 {
             return;
         }
@@ -112,7 +112,7 @@ impl Log {
 
 /// A request as the logs keep it: at most `args_max` arguments of at most `arg_bytes_max` bytes, with notes about what
 /// was left out.
-pub fn abridged(argv: &[&[u8]], args_max: usize, arg_bytes_max: usize) -> Vec<Vec<u8>> {
+pub(crate) fn abridged(argv: &[&[u8]], args_max: usize, arg_bytes_max: usize) -> Vec<Vec<u8>> {
     let mut kept: Vec<Vec<u8>> = Vec::with_capacity(argv.len().min(args_max));
     for (index, arg) in argv.iter().enumerate() {
         if index + 1 == args_max && argv.len() > args_max {

@@ -256,13 +256,13 @@ impl HotKeys {
 
     /// Counts a request. True if it is to be sampled.
     #[inline(always)]
-    pub fn is_next(&mut self) -> bool {
+    pub(crate) fn is_next(&mut self) -> bool {
         self.left = self.left.wrapping_sub(1);
         self.left == 0
     }
 
     /// Samples the next request, because the configuration or a session has changed.
-    pub fn look_again(&mut self) {
+    pub(crate) fn look_again(&mut self) {
         self.left = 1;
     }
 

@@ -140,7 +140,7 @@ pub fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]])
 
 /// The INFO text for a client of the proxy port, edited to look like that of a standalone server. Client libraries read
 /// the edited fields to choose a protocol or to discover other nodes.
-pub fn as_standalone(text: &str) -> String {
+pub(crate) fn as_standalone(text: &str) -> String {
     let lines = text.split_inclusive('\n').map(|line| match line.split_once(':').map_or("", |(name, _)| name) {
         "redis_mode" => "redis_mode:standalone\r\n",
         "server_mode" => "server_mode:standalone\r\n",

@@ -58,7 +58,7 @@ impl Histogram {
     }
 
     /// The duration in nanoseconds that `percent` percent of all durations do not exceed.
-    pub fn percentile_ns(&self, percent: f64) -> u64 {
+    pub(crate) fn percentile_ns(&self, percent: f64) -> u64 {
         let rank = ((percent / 100.0 * self.count as f64).ceil() as u64).clamp(1, self.count.max(1));
         let mut seen = 0;
         for (index, &count) in self.buckets.iter().enumerate() {
@@ -118,7 +118,7 @@ pub struct Latency {
 impl Latency {
     /// Records an event that took `ms` milliseconds at time `at`, if it reaches `threshold_ms`. A threshold of 0
     /// disables recording.
-    pub fn add_if_slow(&mut self, event: &'static str, ms: u64, threshold_ms: u64, at: i64) {
+    pub(crate) fn add_if_slow(&mut self, event: &'static str, ms: u64, threshold_ms: u64, at: i64) {
         if threshold_ms == 0 || ms < threshold_ms {
             return;
         }

@@ -97,7 +97,7 @@ pub fn is_on(server: &Server) -> bool {
 
 /// Records the slots that a command used, whether a client, a script or a transaction called it.
 #[cold]
-pub fn note_command(
+pub(crate) fn note_command(
     cluster: Option<&Cluster>,
     pinned_slot: Option<Slot>,
     metrics: &mut Metrics,
@@ -123,14 +123,14 @@ pub fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
 }
 
 /// The length of MULTI, the queued commands of a client and EXEC.
-pub fn transaction_bytes(clients: &Clients, index: ClientIndex) -> usize {
+pub(crate) fn transaction_bytes(clients: &Clients, index: ClientIndex) -> usize {
     let multi = clients.get_at(index).and_then(|client| client.multi.as_ref());
     let queued = multi.map_or(0, |multi| multi.queue.iter().map(|queued| request_bytes(&queued.argv)).sum());
     request_bytes(&["MULTI"]) + queued + request_bytes(&["EXEC"])
 }
 
 /// The length of the SELECT that precedes a command in the replication stream, or 0 if none is needed.
-pub fn select_bytes(selected: Option<DbIndex>, db: DbIndex) -> u64 {
+pub(crate) fn select_bytes(selected: Option<DbIndex>, db: DbIndex) -> u64 {
     if selected == Some(db) { 0 } else { request_bytes(&["SELECT".to_owned(), db.0.to_string()]) as u64 }
 }
 

@@ -30,7 +30,7 @@ impl Rate {
     }
 
     /// The mean per second.
-    pub fn per_second(&self) -> u64 {
+    pub(crate) fn per_second(&self) -> u64 {
         self.samples.iter().sum::<u64>() / self.samples.len() as u64
     }
 }
@@ -183,13 +183,13 @@ impl Stats {
     }
 
     /// The mean duration of the latest turns, in microseconds.
-    pub fn cycle_duration_us(&self) -> u64 {
+    pub(crate) fn cycle_duration_us(&self) -> u64 {
         self.busy_rate.per_second().checked_div(self.cycle_rate.per_second()).unwrap_or(0)
     }
 
     /// Counts an error reply by its error code (first word). Returns true once, when the number of distinct codes
     /// exceeds the limit.
-    pub fn count_error(&mut self, line: &str) -> bool {
+    pub(crate) fn count_error(&mut self, line: &str) -> bool {
         self.total_error_replies += 1;
         if self.errors_overflowed {
             return false;

@@ -68,7 +68,7 @@ pub fn body(reply: &[u8]) -> &[u8] {
 }
 
 /// Removes an attribute with one field from the start of a reply, and returns the field's name and value.
-pub fn take_attribute<'a>(reply: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+pub(crate) fn take_attribute<'a>(reply: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     *reply = reply.strip_prefix(b"|1\r\n")?;
     let mut next = || reply.split_off(..Scanner::default().scan(reply).ok()??).map(text);
     next().zip(next())

@@ -21,7 +21,7 @@ pub(super) struct Timeout {
 
 impl Timeout {
     /// None if the request waits forever, or if the master will reject its timeout.
-    pub fn of(name: &str, argv: &[&[u8]], now: MonoTime) -> Option<Timeout> {
+    pub(crate) fn of(name: &str, argv: &[&[u8]], now: MonoTime) -> Option<Timeout> {
         let (index, unit_ms) = match name {
             "xread" | "xreadgroup" => (stream_options(argv).0?, 1.0),
             "ts.read" => (series_timeout(argv)?, 1.0),
@@ -37,7 +37,7 @@ impl Timeout {
 
     /// Rewrites the request with the remaining timeout. Returns None if no time has passed. The timeout is never set to
     /// zero, which would mean waiting forever.
-    pub fn shorten(self, request: &[u8], now: MonoTime) -> Option<Vec<u8>> {
+    pub(crate) fn shorten(self, request: &[u8], now: MonoTime) -> Option<Vec<u8>> {
         let passed_ms = Some(now.since(self.since) / 1000).filter(|&ms| ms > 0)?;
         let left = ((self.total_ms - passed_ms as f64).max(1.0) / self.unit_ms).to_string();
         let mut argv = decode(request);

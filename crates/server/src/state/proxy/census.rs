@@ -26,7 +26,7 @@ pub(super) struct Census {
 }
 
 impl Census {
-    pub fn poll(&mut self, pool: &mut Pool, view: View<'_>) {
+    pub(crate) fn poll(&mut self, pool: &mut Pool, view: View<'_>) {
         if view.now < self.next_at {
             return;
         }
@@ -40,7 +40,7 @@ impl Census {
         }
     }
 
-    pub fn handle_reply(&mut self, view: View<'_>, node: NodeKey, reply: &[u8]) {
+    pub(crate) fn handle_reply(&mut self, view: View<'_>, node: NodeKey, reply: &[u8]) {
         let Some(sender) = view.nodes.get(node) else { return };
         self.reports.retain(|&key, _| {
             view.nodes.get(key).is_some_and(|other| other.shard_id != sender.shard_id || other.slot_count > 0)
@@ -55,7 +55,7 @@ impl Census {
     }
 
     /// The cluster-wide lines of the keyspace section. `own` holds this node's lines.
-    pub fn total(&self, view: View<'_>, own: &str) -> String {
+    pub(crate) fn total(&self, view: View<'_>, own: &str) -> String {
         let own = parse(own);
         let mut totals = BTreeMap::<u16, [u128; 4]>::new();
         let shards = view

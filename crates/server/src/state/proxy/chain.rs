@@ -18,42 +18,42 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
     /// The memory of the chunks that have no other owner.
-    pub fn unshared_bytes(&self) -> usize {
+    pub(crate) fn unshared_bytes(&self) -> usize {
         self.chunks().filter(|chunk| chunk.owners() == 1).map(|chunk| allocated(chunk.capacity())).sum()
     }
 
-    pub fn chunks(&self) -> impl Iterator<Item = &Shared<Vec<u8>>> {
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &Shared<Vec<u8>>> {
         self.chunks.iter()
     }
 
-    pub fn push(&mut self, mut bytes: Vec<u8>) {
+    pub(crate) fn push(&mut self, mut bytes: Vec<u8>) {
         if !bytes.is_empty() {
             bytes.shrink_to_fit();
             self.push_shared(Shared::new(bytes));
         }
     }
 
-    pub fn push_shared(&mut self, chunk: Shared<Vec<u8>>) {
+    pub(crate) fn push_shared(&mut self, chunk: Shared<Vec<u8>>) {
         self.len += chunk.len();
         self.memory_bytes += allocated(chunk.capacity());
         self.chunks.push_back(chunk);
     }
 
     /// Removes up to `len_max` bytes from the front.
-    pub fn read(&mut self, len_max: usize) -> Vec<u8> {
+    pub(crate) fn read(&mut self, len_max: usize) -> Vec<u8> {
         let len = self.len.min(len_max);
         let mut bytes = Vec::with_capacity(len);
         while let Some(chunk) = self.chunks.front()

@@ -177,7 +177,7 @@ enum Awaited {
 }
 
 impl Identity {
-    pub fn of_node(config: &Config) -> Identity {
+    pub(crate) fn of_node(config: &Config) -> Identity {
         let is_default = config.masteruser.is_empty() || config.masterauth.is_empty();
         let user = if is_default { DEFAULT_USER.to_vec() } else { config.masteruser.to_vec() };
         Identity { user, is_internal: true, ..Identity::default() }
@@ -185,7 +185,7 @@ impl Identity {
 }
 
 impl Link {
-    pub fn new(view: View<'_>, key: NodeKey, node: &Node, identity: Rc<Identity>, charge: Charge) -> Link {
+    pub(crate) fn new(view: View<'_>, key: NodeKey, node: &Node, identity: Rc<Identity>, charge: Charge) -> Link {
         let config = view.config;
         let mut handshake = Vec::new();
         let mut awaited = VecDeque::new();
@@ -243,35 +243,35 @@ impl Link {
 
     /// Has the node restarted at another address? A dead machine does not close its links. A process that merely
     /// announces a new address still answers on them.
-    pub fn is_outdated(&self, view: View<'_>) -> bool {
+    pub(crate) fn is_outdated(&self, view: View<'_>) -> bool {
         view.nodes.get(self.node).is_some_and(|node| node.run_id() != self.run && node.address != self.address)
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.awaited.is_empty()
     }
 
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.silent_us > SILENCE_US_MAX
     }
 
-    pub fn tickets(&self) -> impl Iterator<Item = Ticket> {
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = Ticket> {
         self.awaited
             .iter()
             .filter_map(|awaited| if let Awaited::Part { ticket, .. } = awaited { Some(*ticket) } else { None })
     }
 
-    pub fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.backlog.len() + self.output.len() + self.batch_bytes >= BACKLOG_BYTES_MAX
             || self.awaited.len() >= AWAITED_MAX
     }
 
     /// Adds a part to the next batch.
-    pub fn push_part(
+    pub(crate) fn push_part(
         &mut self,
         now: MonoTime,
         scripts: &Scripts,
@@ -320,13 +320,13 @@ impl Link {
     }
 
     /// Adds a command whose reply is ignored.
-    pub fn push_command(&mut self, argv: &[&[u8]]) {
+    pub(crate) fn push_command(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.output, argv);
         self.expect(Awaited::Ignored);
     }
 
     /// Requests the master's INFO keyspace lines, unless such a request is already outstanding.
-    pub fn push_census(&mut self, now: MonoTime) {
+    pub(crate) fn push_census(&mut self, now: MonoTime) {
         if !matches!(self.awaited.back(), Some(Awaited::Census))
             && let Some(command) = self.census_commands.first()
         {
@@ -338,18 +338,18 @@ impl Link {
 
     /// Adds a subscription command, which is answered by a push message instead of a reply. `_PROXY END` is sent after
     /// it; the reply to that confirms the execution.
-    pub fn push_subscription(&mut self, argv: &[&[u8]]) {
+    pub(crate) fn push_subscription(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.output, argv);
         self.push_command(&[b"_PROXY", b"END"]);
     }
 
     /// Returns the first bytes to send on the newly opened link.
-    pub fn handle_opened(&mut self) -> Vec<u8> {
+    pub(crate) fn handle_opened(&mut self) -> Vec<u8> {
         let handshake = std::mem::take(&mut self.handshake);
         self.note_batch(handshake)
     }
 
-    pub fn poll_transmit(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn poll_transmit(&mut self) -> Option<Vec<u8>> {
         if self.is_ready && self.has_backlog() {
             self.backlog.push(std::mem::take(&mut self.output));
             self.unflushed = 0;
@@ -366,7 +366,7 @@ impl Link {
         Some(self.note_batch(batch))
     }
 
-    pub fn handle_sent(&mut self, bytes: usize) {
+    pub(crate) fn handle_sent(&mut self, bytes: usize) {
         // Only a large write counts as progress, because the socket of a frozen master still accepts short requests.
         if bytes >= PROGRESS_BYTES_MIN {
             self.silent_us = 0;
@@ -380,7 +380,7 @@ impl Link {
     }
 
     /// Parses received bytes, and reports each reply and push message that they complete.
-    pub fn handle_received(
+    pub(crate) fn handle_received(
         &mut self,
         now: MonoTime,
         bytes: &[u8],
@@ -422,7 +422,7 @@ impl Link {
     }
 
     /// The bytes received so far of a reply that the link must buffer in full, and the ticket of its part.
-    pub fn incomplete_reply(&self) -> Option<(usize, Ticket)> {
+    pub(crate) fn incomplete_reply(&self) -> Option<(usize, Ticket)> {
         match self.awaited.front()? {
             Awaited::Part { ticket, .. } => Some((self.input.len(), *ticket)),
             _ => None,
@@ -431,19 +431,19 @@ impl Link {
 
     /// The part whose reply is arriving in chunks, provided that no other client awaits a reply on this link.
     #[inline]
-    pub fn sole_receiver(&self) -> Option<Ticket> {
+    pub(crate) fn sole_receiver(&self) -> Option<Ticket> {
         self.chunked.filter(|first| self.tickets().all(|ticket| ticket.client == first.client))
     }
 
     /// Frees the buffer capacity left over from a burst of traffic.
-    pub fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.output.shrink_to_fit();
         self.awaited.shrink_to_fit();
         self.recount();
     }
 
     /// Consumes a failed link, and returns an outcome for each part that has no reply yet.
-    pub fn into_unanswered(self) -> impl Iterator<Item = (Ticket, Answer<'static>)> {
+    pub(crate) fn into_unanswered(self) -> impl Iterator<Item = (Ticket, Answer<'static>)> {
         let flushed = self.awaited.len() - self.unflushed;
         self.awaited.into_iter().enumerate().filter_map(move |(index, awaited)| match awaited {
             Awaited::Part { ticket, .. } if index < flushed => Some((ticket, Answer::Unknown)),
@@ -565,7 +565,7 @@ impl Link {
         batch
     }
 
-    pub fn recount(&mut self) {
+    pub(crate) fn recount(&mut self) {
         self.counted_capacity = self.output.capacity() + self.awaited.capacity();
         let tables = self.awaited.capacity() * size_of::<Awaited>() + self.loaded_scripts.len() * 2 * size_of::<Sha>();
         let buffers = allocated(self.output.capacity()) + allocated(self.input.capacity()) + self.batch_bytes;

@@ -280,7 +280,7 @@ impl Proxy {
 
     /// Whether a reply that this node generates must wait for the client's outstanding forwarded replies. If so, the
     /// caller must postpone the request until the session is idle.
-    pub fn postpones(&mut self, index: ClientIndex) -> bool {
+    pub(crate) fn postpones(&mut self, index: ClientIndex) -> bool {
         let session = self.session(index).filter(|session| !session.is_idle());
         session.map(|session| session.postponed = Some(Until::Idle)).is_some()
     }
@@ -341,7 +341,7 @@ impl Proxy {
     }
 
     /// Records that the client has executed a write on this node, for a later WAIT.
-    pub fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
+    pub(crate) fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
         if let Some(session) = self.sessions.at(index) {
             session.writes.add(view.nodes, &self.backend.failures, &session.identity.user, view.now, MYSELF);
         }
@@ -405,7 +405,7 @@ impl Proxy {
     }
 
     /// Ends all relayed subscriptions of a client.
-    pub fn end_relay(&mut self, index: ClientIndex) {
+    pub(crate) fn end_relay(&mut self, index: ClientIndex) {
         if let Some(relay) = self.sessions.at(index).and_then(|session| session.relay.take()) {
             for link in relay.links() {
                 drop(self.backend.pool.close(link));
@@ -528,7 +528,7 @@ impl Proxy {
     }
 
     /// The next client whose session may have replies to deliver or parts to send.
-    pub fn poll_ready(&mut self, now: MonoTime) -> Option<ClientIndex> {
+    pub(crate) fn poll_ready(&mut self, now: MonoTime) -> Option<ClientIndex> {
         while let Some(&(_, index)) = self.timers.first().filter(|&&(at, _)| at <= now) {
             self.timers.pop_first();
             self.sessions.wake(index);
@@ -563,7 +563,7 @@ impl Proxy {
     }
 
     /// Replaces the session's timer.
-    pub fn wake_at(&mut self, index: ClientIndex, at: MonoTime) {
+    pub(crate) fn wake_at(&mut self, index: ClientIndex, at: MonoTime) {
         if let Some(previous) = self.sessions.at(index).and_then(|session| session.wakes_at.replace(at)) {
             self.timers.remove(&(previous, index));
         }
@@ -580,14 +580,6 @@ impl Proxy {
             self.gathering_since = None;
             self.backend.pool.flush(actions);
         }
-    }
-
-    /// Finds the client with the most undelivered replies, if they exceed twice the pipeline window. Returns their size
-    /// in bytes, and the client's index and ID.
-    pub fn largest_backlog(&self) -> Option<(usize, ClientIndex, ClientId)> {
-        let sessions = self.sessions.by_index.iter().flatten();
-        let largest = sessions.map(|session| (session.backlog_bytes(), session.index, session.client)).max();
-        largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
     }
 
     /// Chooses the client to disconnect when the proxy's memory exceeds half of the free memory. Unless `is_exhausted`

@@ -20,17 +20,17 @@ pub(super) struct Outages {
 }
 
 impl Outages {
-    pub fn note_failure(&mut self, slot: Slot, node: Option<NodeKey>, since: MonoTime) {
+    pub(crate) fn note_failure(&mut self, slot: Slot, node: Option<NodeKey>, since: MonoTime) {
         self.slots.entry(slot).or_insert((node, since)).0 = node;
     }
 
-    pub fn end(&mut self, slot: Slot) {
+    pub(crate) fn end(&mut self, slot: Slot) {
         self.slots.remove(&slot);
     }
 
     /// Whether the waiting parts of this slot must fail with a timeout. They never fail before the slot's current
     /// master has been tried.
-    pub fn expire(&mut self, view: View<'_>, slot: Slot) -> bool {
+    pub(crate) fn expire(&mut self, view: View<'_>, slot: Slot) -> bool {
         let Some(&(node, since)) = self.slots.get(&slot) else { return false };
         let has_expired = node == view.nodes.owner(slot)
             && (view.now.since(since) >= view.timeout_us() || self.has_timed_out(view.now, node));
@@ -41,21 +41,21 @@ impl Outages {
         has_expired
     }
 
-    pub fn has_timed_out(&self, now: MonoTime, node: Option<NodeKey>) -> bool {
+    pub(crate) fn has_timed_out(&self, now: MonoTime, node: Option<NodeKey>) -> bool {
         self.timeouts.get(&node).is_some_and(|&at| now.since(at) < QUEUED_US_MAX)
     }
 
     #[inline]
-    pub fn has_timeouts(&self) -> bool {
+    pub(crate) fn has_timeouts(&self) -> bool {
         !self.timeouts.is_empty()
     }
 
-    pub fn end_stall(&mut self) {
+    pub(crate) fn end_stall(&mut self) {
         self.slots.clear();
     }
 
     #[inline]
-    pub fn end_pipeline(&mut self) {
+    pub(crate) fn end_pipeline(&mut self) {
         if self.has_timeouts() {
             self.timeouts.clear();
         }

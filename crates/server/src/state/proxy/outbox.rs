@@ -50,38 +50,38 @@ impl Message {
 
 impl Outbox {
     #[inline]
-    pub fn holds_any(&self) -> bool {
+    pub(crate) fn holds_any(&self) -> bool {
         !self.held.is_empty()
     }
 
     /// Holds the messages of a transaction, which are dropped unless one of its parts executes.
-    pub fn hold(&mut self, client: ClientId, parts: RangeInclusive<u64>, messages: Vec<Message>) {
+    pub(crate) fn hold(&mut self, client: ClientId, parts: RangeInclusive<u64>, messages: Vec<Message>) {
         let batch = Batch { first_part: *parts.start(), messages, is_committed: false, orphaned_parts: 0 };
         self.held.insert((client, *parts.end()), batch);
     }
 
     /// Holds a message that precedes the reply of a script.
-    pub fn handle_returned(&mut self, ticket: Ticket, message: Message) {
+    pub(crate) fn handle_returned(&mut self, ticket: Ticket, message: Message) {
         let batch = Batch { first_part: ticket.part, messages: Vec::new(), is_committed: true, orphaned_parts: 0 };
         let messages = &mut self.held.entry((ticket.client, ticket.part)).or_insert(batch).messages;
         messages.insert(messages.partition_point(|earlier| earlier.position <= message.position), message);
     }
 
     /// Records that a part of a transaction has executed.
-    pub fn commit(&mut self, ticket: Ticket) {
+    pub(crate) fn commit(&mut self, ticket: Ticket) {
         if let Some((_, batch)) = self.batch_of(ticket.client, ticket.part) {
             batch.is_committed = true;
         }
     }
 
     /// Releases the messages of all requests whose parts are numbered below `end`.
-    pub fn release(&mut self, client: ClientId, end: u64) {
+    pub(crate) fn release(&mut self, client: ClientId, end: u64) {
         let released = self.held.extract_if((client, 0)..(client, end), |_, batch| batch.orphaned_parts == 0);
         self.due.extend(released.filter(|(_, batch)| batch.is_committed).flat_map(|(_, batch)| batch.messages));
     }
 
     /// Handles a client's disconnection: keeps only the messages of requests that have parts in flight.
-    pub fn handle_departure(&mut self, client: ClientId, in_flight: impl Iterator<Item = u64>) {
+    pub(crate) fn handle_departure(&mut self, client: ClientId, in_flight: impl Iterator<Item = u64>) {
         for part in in_flight {
             if let Some((_, batch)) = self.batch_of(client, part) {
                 batch.orphaned_parts += 1;
@@ -91,7 +91,7 @@ impl Outbox {
     }
 
     /// Handles the answer for a part whose client has disconnected.
-    pub fn handle_orphan(&mut self, ticket: Ticket) {
+    pub(crate) fn handle_orphan(&mut self, ticket: Ticket) {
         if let Some((last_part, batch)) = self.batch_of(ticket.client, ticket.part) {
             batch.orphaned_parts = batch.orphaned_parts.saturating_sub(1);
             self.release(ticket.client, last_part + 1);

@@ -105,13 +105,13 @@ pub enum Condition {
 }
 
 impl Part {
-    pub fn new(slot: Slot, argv: &[&[u8]], writes: bool) -> Part {
+    pub(crate) fn new(slot: Slot, argv: &[&[u8]], writes: bool) -> Part {
         let mut part = Part { slot, writes, ..Part::default() };
         part.push(argv);
         part
     }
 
-    pub fn push(&mut self, argv: &[&[u8]]) {
+    pub(crate) fn push(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.bytes, argv);
         self.command_count += 1;
     }
@@ -119,7 +119,7 @@ impl Part {
     /// Like `new`, but shares long arguments instead of copying them (see `push_chunked`). Only for a command that is
     /// never rewritten.
     #[inline]
-    pub fn chunked(slot: Slot, argv: &[&[u8]], bigs: &[BigArg], writes: bool) -> Part {
+    pub(crate) fn chunked(slot: Slot, argv: &[&[u8]], bigs: &[BigArg], writes: bool) -> Part {
         let mut part = Part { slot, writes, ..Part::default() };
         part.push_chunked(argv, bigs);
         part
@@ -127,7 +127,7 @@ impl Part {
 
     /// Like `push`, but shares the arguments that are among `bigs`, and moves a long request into chunks.
     #[inline]
-    pub fn push_chunked(&mut self, argv: &[&[u8]], bigs: &[BigArg]) {
+    pub(crate) fn push_chunked(&mut self, argv: &[&[u8]], bigs: &[BigArg]) {
         if bigs.iter().all(|(_, big)| big.len() < CHUNK_BYTES) {
             self.push(argv);
         } else {
@@ -164,38 +164,38 @@ impl Part {
 
     /// The length of the reply's undelivered chunks.
     #[inline]
-    pub fn chunked_reply_len(&self) -> usize {
+    pub(crate) fn chunked_reply_len(&self) -> usize {
         self.long.as_ref().map_or(0, |long| long.reply.len())
     }
 
-    pub fn take_chunked_reply(&mut self) -> Chain {
+    pub(crate) fn take_chunked_reply(&mut self) -> Chain {
         self.long.as_mut().map(|long| std::mem::take(&mut long.reply)).unwrap_or_default()
     }
 
-    pub fn options(&mut self) -> &mut Options {
+    pub(crate) fn options(&mut self) -> &mut Options {
         self.options.get_or_insert_default()
     }
 
-    pub fn with_condition(mut self, condition: Condition) -> Part {
+    pub(crate) fn with_condition(mut self, condition: Condition) -> Part {
         self.options().condition = Some(condition);
         self
     }
 
-    pub fn condition(&self) -> Option<&Condition> {
+    pub(crate) fn condition(&self) -> Option<&Condition> {
         self.options.as_ref()?.condition.as_ref()
     }
 
-    pub fn fixed(&self) -> Option<(Destination, &'static str)> {
+    pub(crate) fn fixed(&self) -> Option<(Destination, &'static str)> {
         self.options.as_ref()?.fixed
     }
 
     /// Whether this part of a broadcast makes `other` unnecessary.
-    pub fn covers(&self, other: &Part) -> bool {
+    pub(crate) fn covers(&self, other: &Part) -> bool {
         let node = |part: &Part| part.options.as_ref()?.node;
         self.condition() == other.condition() || node(self).is_some() && node(self) == node(other)
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let options = self.options.as_ref().map_or(0, |options| {
             let wait = options.lease_wait.as_ref().or(options.stream_wait.as_ref()).map_or(0, Vec::capacity);
             size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + wait
@@ -206,7 +206,7 @@ impl Part {
 }
 
 impl Condition {
-    pub fn of_shard(master: &Node) -> Condition {
+    pub(crate) fn of_shard(master: &Node) -> Condition {
         Condition::Shard(sha1_hex(master.slots.as_bytes()))
     }
 

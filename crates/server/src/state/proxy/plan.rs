@@ -66,13 +66,13 @@ impl Plan {
 
     /// Whether the request has so many read parts that they are sent gradually, as replies arrive.
     #[inline]
-    pub fn is_paced(&self) -> bool {
+    pub(crate) fn is_paced(&self) -> bool {
         self.parts.len() > SHARED_ELEMENTS_MAX && self.merge.array_len().is_some() && self.messages.is_empty()
     }
 }
 
 impl Planner<'_> {
-    pub fn command(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Plan, CommandError> {
+    pub(crate) fn command(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Plan, CommandError> {
         let pinned = self.session.identity.pinned;
         let keyless = |slot, argv: &[&[u8]]| Part {
             lane: Lane::Exclusive,
@@ -123,7 +123,7 @@ impl Planner<'_> {
     }
 
     /// Plans a transaction. Each queued command is freed as soon as it is encoded.
-    pub fn transaction(
+    pub(crate) fn transaction(
         &mut self,
         commands: &CommandTable,
         queue: Vec<QueuedCommand>,

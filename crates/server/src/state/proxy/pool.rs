@@ -48,28 +48,28 @@ struct Group {
 
 impl Pool {
     /// The number of links that serve clients.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.links.values().filter(|link| !link.identity.is_internal).count()
     }
 
-    pub fn get(&mut self, number: u64) -> Option<&mut Link> {
+    pub(crate) fn get(&mut self, number: u64) -> Option<&mut Link> {
         self.links.get_mut(&number).map(|link| &mut **link)
     }
 
-    pub fn peek(&self, number: u64) -> Option<&Link> {
+    pub(crate) fn peek(&self, number: u64) -> Option<&Link> {
         self.links.get(&number).map(|link| &**link)
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
         self.links.values_mut().map(|link| &mut **link)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &Link)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Link)> {
         self.links.iter().map(|(&number, link)| (number, &**link))
     }
 
     /// Like `get`, but also adds the link to the list for the next flush.
-    pub fn writable(&mut self, number: u64) -> Option<&mut Link> {
+    pub(crate) fn writable(&mut self, number: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&number)?;
         if !std::mem::replace(&mut link.is_dirty, true) {
             self.dirty.push(number);
@@ -79,7 +79,7 @@ impl Pool {
 
     /// Returns a link to a node. Unless the link is shared, the caller must release or close it. Returns None if the
     /// node seems to have failed, because the outcome of a write would then be unknown.
-    pub fn acquire(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, lane: Lane) -> Option<u64> {
+    pub(crate) fn acquire(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, lane: Lane) -> Option<u64> {
         let node = view.nodes.get(key).filter(|node| !node.is_suspect())?;
         let group = self.groups.entry((key, identity.clone())).or_default();
         if let Some(number) = if lane == Lane::Shared { group.shared } else { group.idle.pop() } {
@@ -104,7 +104,7 @@ impl Pool {
     }
 
     /// Sends a command at most once, and ignores its outcome.
-    pub fn offer(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, argv: &[&[u8]]) {
+    pub(crate) fn offer(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, argv: &[&[u8]]) {
         let link = self.acquire(view, key, identity, Lane::Shared).and_then(|number| self.writable(number));
         if let Some(link) = link.filter(|link| !link.is_full()) {
             if link.is_idle() {
@@ -116,17 +116,17 @@ impl Pool {
 
     /// Has this node ever opened a link?
     #[inline]
-    pub fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         self.last_number > 0
     }
 
-    pub fn release(&mut self, number: u64) {
+    pub(crate) fn release(&mut self, number: u64) {
         if let Some(link) = self.links.get(&number) {
             self.groups.entry((link.node, link.identity.clone())).or_default().idle.push(number);
         }
     }
 
-    pub fn close(&mut self, number: u64) -> Option<Box<Link>> {
+    pub(crate) fn close(&mut self, number: u64) -> Option<Box<Link>> {
         let link = self.links.remove(&number)?;
         if let Some(group) = self.groups.get_mut(&(link.node, link.identity.clone())) {
             group.shared.take_if(|shared| *shared == number);
@@ -136,13 +136,13 @@ impl Pool {
         Some(link)
     }
 
-    pub fn handle_opened(&mut self, number: u64) {
+    pub(crate) fn handle_opened(&mut self, number: u64) {
         if let Some(bytes) = self.get(number).map(Link::handle_opened) {
             self.actions.push(Action::Send { link: id(number), bytes });
         }
     }
 
-    pub fn handle_sent(&mut self, number: u64, bytes: usize) {
+    pub(crate) fn handle_sent(&mut self, number: u64, bytes: usize) {
         let Some(link) = self.get(number) else { return };
         link.handle_sent(bytes);
         if link.has_backlog() {
@@ -151,12 +151,12 @@ impl Pool {
     }
 
     #[inline]
-    pub fn must_flush(&self) -> bool {
+    pub(crate) fn must_flush(&self) -> bool {
         !self.dirty.is_empty() || !self.actions.is_empty()
     }
 
     /// Sends one batch on each link.
-    pub fn flush(&mut self, actions: &mut Vec<Action>) {
+    pub(crate) fn flush(&mut self, actions: &mut Vec<Action>) {
         actions.append(&mut self.actions);
         for number in self.dirty.drain(..) {
             let Some(link) = self.links.get_mut(&number) else { continue };
@@ -166,7 +166,7 @@ impl Pool {
     }
 
     /// Releases the unused capacity of the queues, and returns their memory.
-    pub fn shrink_queues(&mut self) -> usize {
+    pub(crate) fn shrink_queues(&mut self) -> usize {
         let mut bytes = self.dirty.shrink_if_sparse() + self.actions.shrink_if_sparse();
         for group in self.groups.values_mut() {
             bytes += group.idle.shrink_if_sparse();
@@ -175,7 +175,7 @@ impl Pool {
     }
 
     /// Closes unused links, and returns the links on which no reply can be expected any more.
-    pub fn check(&mut self, view: View<'_>) -> Vec<u64> {
+    pub(crate) fn check(&mut self, view: View<'_>) -> Vec<u64> {
         let mut unused = Vec::new();
         let mut dead = Vec::new();
         self.groups.retain(|_, group| group.shared.is_some() || !group.idle.is_empty());

@@ -50,7 +50,7 @@ pub fn is_relayed(kind: Kind, name: &[u8]) -> bool {
 }
 
 impl Relay {
-    pub fn new(index: ClientIndex) -> Relay {
+    pub(crate) fn new(index: ClientIndex) -> Relay {
         Relay {
             pending_since: None,
             rejection: None,
@@ -66,7 +66,7 @@ impl Relay {
     }
 
     /// Resubscribes as this user if the client has authenticated as a different one.
-    pub fn set_user(&mut self, pool: &mut Pool, view: View<'_>, user: &[u8]) {
+    pub(crate) fn set_user(&mut self, pool: &mut Pool, view: View<'_>, user: &[u8]) {
         if self.identity.user != user {
             self.identity = Rc::new(Identity { proto: Proto::Resp3, user: user.to_vec(), ..Identity::default() });
             for link in self.links() {
@@ -76,20 +76,20 @@ impl Relay {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
 
-    pub fn links(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn links(&self) -> impl Iterator<Item = u64> {
         self.feeds.values().map(|feed| feed.link)
     }
 
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.topic_bytes * (1 + self.feeds.len()) + self.message_bytes
     }
 
     /// Adds a subscription. Returns whether its masters have confirmed it.
-    pub fn subscribe(&mut self, pool: &mut Pool, view: View<'_>, topic: Topic) -> bool {
+    pub(crate) fn subscribe(&mut self, pool: &mut Pool, view: View<'_>, topic: Topic) -> bool {
         if self.topics.insert(topic.clone()) {
             self.topic_bytes += topic.1.len() + ENTRY_BYTES;
             self.request(pool, view, &topic);
@@ -104,7 +104,7 @@ impl Relay {
         })
     }
 
-    pub fn unsubscribe(&mut self, pool: &mut Pool, topic: &Topic) {
+    pub(crate) fn unsubscribe(&mut self, pool: &mut Pool, topic: &Topic) {
         if self.topics.remove(topic) {
             self.topic_bytes -= topic.1.len() + ENTRY_BYTES;
         }
@@ -116,7 +116,7 @@ impl Relay {
     }
 
     /// Subscribes on the current masters, and closes the links to former masters.
-    pub fn repair(&mut self, pool: &mut Pool, view: View<'_>) {
+    pub(crate) fn repair(&mut self, pool: &mut Pool, view: View<'_>) {
         self.is_incomplete = false;
         self.feeds.retain(|&node, feed| {
             if view.nodes.get(node).is_none_or(|node| node.slot_count == 0) {
@@ -131,7 +131,7 @@ impl Relay {
         self.topics = topics;
     }
 
-    pub fn handle_push(&mut self, node: NodeKey, push: &[u8]) {
+    pub(crate) fn handle_push(&mut self, node: NodeKey, push: &[u8]) {
         match label_and_name(push) {
             // A master cancels the subscriptions for a slot that it has lost.
             (b"sunsubscribe", name) => {
@@ -148,7 +148,7 @@ impl Relay {
 
     /// Takes the received push messages. Messages for subscriptions that are not yet confirmed, or already cancelled,
     /// are dropped.
-    pub fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
+    pub(crate) fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
         self.messages.retain(|push| {
             confirmed.is_some_and(|all| match label_and_name(push) {
                 (b"smessage", name) => all.shard_channels.contains_key(name),

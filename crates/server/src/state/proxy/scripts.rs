@@ -15,15 +15,15 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
-    pub fn new(ledger: &Ledger) -> Scripts {
+    pub(crate) fn new(ledger: &Ledger) -> Scripts {
         Scripts { sources: BTreeMap::new(), charge: ledger.charge(Account::Scripts, 0) }
     }
 
-    pub fn get(&self, sha: &Sha) -> Option<&[u8]> {
+    pub(crate) fn get(&self, sha: &Sha) -> Option<&[u8]> {
         self.sources.get(sha).map(|source| &**source)
     }
 
-    pub fn insert(&mut self, source: &[u8]) {
+    pub(crate) fn insert(&mut self, source: &[u8]) {
         let sha = Sha::of(source);
         let cost = |source: &[u8]| source.len() * 5 / 4 + 128;
         if self.sources.contains_key(&sha) || cost(source) > BYTES_MAX {
@@ -38,7 +38,7 @@ impl Scripts {
         self.sources.insert(sha, source.into());
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.sources.clear();
         self.charge.set(0);
     }

@@ -31,7 +31,7 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    pub fn add(&mut self, nodes: &Nodes, failures: &Failures, user: &[u8], now: MonoTime, master: NodeKey) {
+    pub(crate) fn add(&mut self, nodes: &Nodes, failures: &Failures, user: &[u8], now: MonoTime, master: NodeKey) {
         if std::mem::take(&mut self.is_reported) {
             self.masters.retain_mut(|write| match failures.witness(nodes, user, *write) {
                 Some(node) if node != write.0 => {
@@ -50,13 +50,13 @@ impl Writes {
 
     /// Pairs each master that the client has written to with the node that can confirm those writes (see `witness`).
     /// None if some of the writes may be lost.
-    pub fn witnesses(&self, nodes: &Nodes, failures: &Failures, user: &[u8]) -> Option<Vec<(NodeKey, NodeKey)>> {
+    pub(crate) fn witnesses(&self, nodes: &Nodes, failures: &Failures, user: &[u8]) -> Option<Vec<(NodeKey, NodeKey)>> {
         self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, user, write)?))).collect()
     }
 }
 
 impl Failures {
-    pub fn note(&mut self, nodes: &Nodes, key: NodeKey, now: MonoTime) {
+    pub(crate) fn note(&mut self, nodes: &Nodes, key: NodeKey, now: MonoTime) {
         self.latest.insert(key, now);
         if nodes.get(key).is_some_and(|node| node.slot_count > 0) {
             self.before_replacement.insert(key, now);
@@ -64,7 +64,7 @@ impl Failures {
     }
 
     /// Records that a node has closed a link of this user. If the node has exited, each other user's links show that too.
-    pub fn note_closed(&mut self, nodes: &Nodes, key: NodeKey, user: &[u8], now: MonoTime) {
+    pub(crate) fn note_closed(&mut self, nodes: &Nodes, key: NodeKey, user: &[u8], now: MonoTime) {
         let users = self.closed.entry(key).or_default();
         if nodes.get(key).is_none_or(|node| node.slot_count == 0) {
             return self.note(nodes, key, now);
@@ -76,7 +76,7 @@ impl Failures {
         }
     }
 
-    pub fn observe(&mut self, nodes: &Nodes, now: MonoTime) {
+    pub(crate) fn observe(&mut self, nodes: &Nodes, now: MonoTime) {
         // `witness` needs no record of a node that has left the cluster, and its key is never reused.
         let is_known = |key: &NodeKey| nodes.get(*key).is_some();
         self.latest.retain(|key, _| is_known(key));

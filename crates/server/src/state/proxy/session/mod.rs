@@ -234,7 +234,7 @@ impl Session {
             || self.stall.is_some_and(|stall| stall.attempts > DEPARTED_ATTEMPTS_MAX)
     }
 
-    pub fn has_window(&self, is_short_of_memory: bool) -> bool {
+    pub(crate) fn has_window(&self, is_short_of_memory: bool) -> bool {
         let is_delayed = self.stall.is_some() || self.awaits_silent_link;
         self.has_window_for(is_short_of_memory, if is_delayed { START_ESTIMATE_MIN } else { WINDOW_BYTES_MAX })
     }
@@ -255,7 +255,7 @@ impl Session {
     }
 
     /// Writes the oldest request's reply. False if it is incomplete.
-    pub fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng, retention: &mut Retention) -> bool {
+    pub(crate) fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng, retention: &mut Retention) -> bool {
         self.extend_done_prefix();
         let Some(request) = self.requests.front().filter(|request| request.part_count <= self.done_prefix) else {
             return false;
@@ -327,7 +327,7 @@ impl Session {
     }
 
     /// The relayed messages for the client, as RESP3 pushes.
-    pub fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
+    pub(crate) fn take_messages(&mut self, confirmed: Option<&Subscriptions>) -> Vec<Vec<u8>> {
         self.relay.as_mut().map(|relay| relay.take_messages(confirmed)).unwrap_or_default()
     }
 
@@ -342,12 +342,6 @@ impl Session {
         if bytes != self.charge.bytes() {
             self.charge.set(bytes);
         }
-    }
-
-    /// The memory of the replies that wait behind the oldest request.
-    pub(super) fn backlog_bytes(&self) -> usize {
-        let oldest = self.requests.front().map_or(0, |request| request.part_count);
-        self.parts.range(oldest..).filter(|part| part.state == State::Done).map(Part::memory_bytes).sum()
     }
 
     /// The memory that disconnecting the client would free. A request that is making progress is not counted, because
