@@ -331,7 +331,7 @@ fn a_replica_holds_its_stream_back_for_a_snapshot_only_near_its_limit() {
         node.ask(&format!("CONFIG SET process-memory-limit {limit}"));
         node.host.holds_jobs.set(true);
         assert_eq!(node.ask("BGSAVE"), "Background saving started");
-        let backlog = node.node.server.keyspace.ledger().charge(Account::Snapshots.into(), 4 * MB - 1000);
+        let backlog = node.node.server.keyspace.ledger().charge(Account::Snapshots, 4 * MB - 1000);
         node.turn();
         receive(&mut node, &set("new", 10));
         assert_eq!(node.ask("EXISTS new") == "(int) 0", is_held, "{limit}");
@@ -358,7 +358,7 @@ fn a_replica_applies_its_held_stream_before_a_promotion() {
 #[test]
 fn a_replica_applies_what_it_held_for_lazy_freeing_before_a_promotion() {
     let mut node = fragmented_replica(&[("activedefrag", "no")]);
-    let freeing = node.node.server.keyspace.ledger().charge(Account::LazyFree.into(), 4 * MB);
+    let freeing = node.node.server.keyspace.ledger().charge(Account::LazyFree, 4 * MB);
     receive(&mut node, &set("first", 10));
     receive(&mut node, &(0..2000).flat_map(|key| set(&format!("new:{key}"), 10)).collect::<Vec<u8>>());
     assert_eq!(node.ask("DBSIZE"), "(int) 30000");

@@ -75,7 +75,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     }
 }
 
-/// Sets `shutdown_wait` if the shutdown must wait for a failover, for a replica's sync or for lagging replicas.
+/// Sets `Shutdown::wait` if the shutdown must wait for a failover, for a replica's sync or for lagging replicas.
 fn begin_wait_if_needed(server: &mut Server, request: ShutdownRequest) {
     let has_started_failover = try_start_failover(server, request) || awaits_running_failover(server);
     if !has_started_failover && !awaits_sync(server, request) {
@@ -296,7 +296,7 @@ pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
 
 /// SHUTDOWN ABORT. False if no shutdown is in progress.
 pub fn abort(server: &mut Server) -> bool {
-    // `shutdown_asap` is a shutdown that a signal has requested and cron has not started yet.
+    // `signaled` is a shutdown that a signal has requested and cron has not started yet.
     if server.shutdown.signaled.is_none() && server.shutdown.wait.is_none() {
         return false;
     }

@@ -588,7 +588,7 @@ mod tests {
         }
         let copy = segment.clone();
         let index = segment.find(seed.hash(b"70"), b"70").unwrap();
-        segment.upsert(seed.hash(b"70"), b"70", b"x", None, deepest);
+        assert_eq!(segment.upsert(seed.hash(b"70"), b"70", b"x", None, true), Upsert::Replaced(None));
         assert_eq!((segment.entry(index).value, copy.entry(index).value), (&b"x"[..], &b"w"[..]));
         while segment.count() > 0 {
             segment.remove(segment.count() / 2);

@@ -110,7 +110,7 @@ fn update<T: Sketch, R>(
 
 /// Adds the command's key, which does not exist.
 fn create<T: Sketch>(cx: &mut DataContext<'_>, value: T) {
-    cx.db.add(cx.argv[1], T::TYPE.into(), sketch::new_value(value), None);
+    cx.db.add(cx.argv[1], T::TYPE, sketch::new_value(value), None);
     cx.db.modified(cx.argv[1]);
 }
 

@@ -70,7 +70,7 @@ pub(super) struct Outbound {
     pub(super) is_awaited: bool,
     /// Is the process about to exit?
     pub(super) is_last: bool,
-    /// The bytes that this batch contributes to `Server::pooled_bytes`.
+    /// The bytes that this batch contributes to `Memory::pooled_bytes`.
     pub(super) pooled_bytes: usize,
     /// The I/O thread's progress report, which it fills in before returning the batch.
     pub(super) progress: Progress,

@@ -1,7 +1,7 @@
 //! The snapshot that the replicas of a full sync share: when it starts, its format, and its end. `master` sends it.
 //!
 //! A background job writes the snapshot into a `Spool`, a buffer that each replica reads at its own pace.
-//! `Server::sharing` holds the spool while replicas receive it.
+//! `ReplicationState::sharing` holds the spool while replicas receive it.
 
 use std::io;
 use std::path::Path;
