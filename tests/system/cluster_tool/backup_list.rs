@@ -55,6 +55,8 @@ fn only_a_recent_complete_backup_satisfies_max_age() {
     shift_hours(-37);
     assert!(check("--max-age 26h", 1).contains("27h"));
     check("--max-age 2d", 0);
+    check("--max-age 1w", 0);
+    check("--max-age 1mo", 2);
     fs::remove_file(backup.join("russet-shard-001.rdb")).expect("a deletion");
     check("--max-age 2d", 1);
 }

@@ -2,7 +2,7 @@
 
 use std::panic::Location;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use crate::base::log::Level;
 use crate::base::log_limit::LogLimiter;
@@ -11,9 +11,9 @@ use crate::output::note;
 
 /// Logs a change of state.
 pub(super) fn line(text: &str) {
-    let time = humantime::format_rfc3339_millis(SystemTime::now());
+    let time = jiff::Timestamp::now();
     // A sentinel's reply must not start a line of its own.
-    note(&format!("{time} {}", text.replace('\n', ". ")));
+    note(&format!("{time:.3} {}", text.replace('\n', ". ")));
 }
 
 /// Logs an event that every client can repeat, at a limited rate.

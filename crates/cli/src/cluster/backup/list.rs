@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use indicatif::HumanBytes;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use serde_json::{Value, json};
 
 use super::manifest::{self, Backup};
@@ -69,7 +70,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Some(max_age) = arguments.max_age {
         let mut ages = backups.iter().filter(|listed| listed.is_restorable()).filter_map(Listed::age_seconds);
         if !ages.any(|age| age <= max_age.as_secs()) {
-            problems.push(format!("No complete backup is younger than {}.", humantime::format_duration(max_age)));
+            let max_age = SignedDuration::try_from(max_age).unwrap_or(SignedDuration::MAX);
+            problems.push(format!("No complete backup is younger than {max_age:#}."));
         }
     }
     let listing = if backups.is_empty() {
@@ -220,6 +222,10 @@ fn format_age(seconds: u64) -> String {
     format!("{seconds}s")
 }
 
-fn parse_age(text: &str) -> std::result::Result<Duration, humantime::DurationError> {
-    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
+fn parse_age(text: &str) -> std::result::Result<Duration, jiff::Error> {
+    if let Ok(seconds) = text.parse() {
+        return Ok(Duration::from_secs(seconds));
+    }
+    let span: Span = text.parse()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours())?.try_into()
 }

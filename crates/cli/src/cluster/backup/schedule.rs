@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Write};
 use std::num::NonZeroUsize;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -140,9 +140,9 @@ impl<'a> Schedule<'a> {
 
     /// The directory of a backup that starts now.
     pub(super) fn next_path(&self) -> PathBuf {
-        let date = humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH));
+        let date = jiff::Timestamp::now();
         // Some file systems forbid colons.
-        self.dir.join(format!("{}-{date}", self.name).replace(':', ""))
+        self.dir.join(format!("{}-{date:.0}", self.name).replace(':', ""))
     }
 
     /// Creates and labels the directory of a new backup. The caller must hold the lock.

@@ -1,7 +1,7 @@
 //! The record that becomes a line of the audit log. docs/operations/audit-log.md describes its fields.
 
-use std::time::{Duration, UNIX_EPOCH};
-
+use jiff::SignedDuration;
+use jiff::civil::datetime;
 use serde::Serialize;
 
 use crate::base::time::UnixMillis;
@@ -106,10 +106,9 @@ pub(super) fn text(bytes: &[u8]) -> String {
 
 /// The time in UTC, in the format of RFC 3339.
 fn timestamp(now: UnixMillis) -> String {
-    /// The end of the year 9999. The format has no later time.
-    const UNIX_MS_MAX: i64 = 253_402_300_799_999;
-    let since_epoch = Duration::from_millis(now.0.clamp(0, UNIX_MS_MAX) as u64);
-    humantime::format_rfc3339_millis(UNIX_EPOCH + since_epoch).to_string()
+    // The format has no time after the year 9999, where the sum saturates.
+    let time = datetime(1970, 1, 1, 0, 0, 0, 0).saturating_add(SignedDuration::from_millis(now.0.max(0)));
+    format!("{time:.3}Z")
 }
 
 #[cfg(test)]
