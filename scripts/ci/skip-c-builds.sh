@@ -5,10 +5,9 @@
 #
 # Prints the options of Cargo, one per line, that override the build scripts of the C libraries for TARGET.
 options_that_skip_c_builds() {
-  local ring aws_lc links
-  ring=ring_core_$(version_in_links ring)_
+  local aws_lc links
   aws_lc=aws_lc_$(version_in_links aws-lc-sys)
-  for links in jemalloc zstd "$ring"; do
+  for links in jemalloc zstd; do
     echo "--config=target.$1.$links.rustc-link-lib=[]"
   done
   # The build script of aws-lc-sys would select these bindings, and name a directory that aws-lc-rs requires.

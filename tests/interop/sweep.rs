@@ -20,7 +20,7 @@ fn a_replica_and_an_aof_reproduce_every_write_command() {
     run(&["--replay", "*", "--seeds", "1", "--cases", "40"]);
 }
 
-#[cfg(all(target_os = "linux", feature = "aws-lc-rs"))]
+#[cfg(target_os = "linux")]
 #[test]
 fn the_certificates_of_openssl_work_as_on_redis() {
     // This build of Redis has TLS. The last --reference counts.

@@ -133,7 +133,7 @@ class Artifacts(unittest.TestCase):
         sbom = json.loads(self.file(".cdx.json").read_text())
         self.assertEqual(sbom["metadata"]["component"]["version"], VERSION)
         names = {component["name"] for component in sbom["components"]}
-        expected = {"jemalloc", "lua", "zstd", "aws-lc", "ring-core", "uplot", "rust-std", "adler2", "rustls"}
+        expected = {"jemalloc", "lua", "zstd", "aws-lc", "uplot", "rust-std", "adler2", "rustls"}
         self.assertEqual(expected - names, set())
         self.assertEqual(names & {"cc", "rcgen", "syn", "windows-sys"}, set())
         required = {reference for edge in sbom["dependencies"] for reference in edge["dependsOn"]}

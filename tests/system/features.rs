@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// rustls chooses a provider by itself only if it has exactly one. `tests/api/rustls_provider.rs` relies on that.
+/// rustls chooses a provider by itself only if it has exactly one.
 #[test]
-fn the_library_enables_only_ring_in_rustls() {
-    assert_eq!(providers("--package russet"), ["ring"]);
-    assert_eq!(providers("--package russet --no-default-features"), ["ring"]);
-}
-
-#[test]
-fn the_feature_and_a_build_of_the_workspace_select_aws_lc() {
-    assert!(providers("--package russet --features aws-lc-rs").contains(&"aws_lc_rs"));
-    assert!(providers("").contains(&"aws_lc_rs"));
+fn the_library_enables_only_aws_lc_in_rustls() {
+    for options in ["", "--package russet", "--package russet --features aws-lc-rs"] {
+        assert_eq!(providers(options), ["aws_lc_rs"], "{options}");
+    }
 }
 
 /// Cargo would compile such a dependency again for `scripts/test`, and every crate that uses it.

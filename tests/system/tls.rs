@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -33,11 +33,6 @@ use crate::wait::wait_until;
 /// The certificates that are written field by field name the algorithm of these keys.
 fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
-}
-
-#[expect(deprecated, reason = "ring is the provider that every build has")]
-fn ring_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// A certificate authority, and the directory of its certificates.
@@ -131,7 +126,7 @@ impl<'a> Client<'a> {
         let chain = CertificateDer::pem_file_iter(path("crt")).expect("a file").flatten().collect();
         let key = PrivateKeyDer::from_pem_file(Path::new(&path("key"))).expect("a key");
         // Unlike `with_client_auth_cert`, this presents any certificate with any key.
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).expect("a supported key");
+        let key = aws_lc_rs::sign::any_supported_type(&key).expect("a supported key");
         self.presenting(CertifiedKey::new(chain, key))
     }
 
@@ -155,7 +150,7 @@ impl<'a> Client<'a> {
     fn config(&self) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.certificate.clone()).expect("a root");
-        let provider = ring_provider();
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let versions = self.version.map_or_else(|| vec![&version::TLS12, &version::TLS13], |only| vec![only]);
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let builder = builder.expect("versions").with_root_certificates(roots);

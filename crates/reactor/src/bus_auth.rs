@@ -19,7 +19,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use super::crypto::{aead, hmac};
+use aws_lc_rs::{aead, hmac};
+
 use crate::cluster::wire::{self, HEADER_BYTES, Kind};
 use crate::config::Config;
 

@@ -14,7 +14,6 @@ mod bus_auth;
 pub mod cgroup;
 pub mod config_sources;
 mod crash;
-pub mod crypto;
 mod descriptors;
 pub mod disk;
 mod file_calls;

@@ -17,7 +17,7 @@ from typing import Any
 REPOSITORY = Path(__file__).resolve().parents[3]
 LICENSE_FILE = re.compile(r"(UN)?LICEN[CS]E|COPYING|COPYRIGHT|NOTICE", re.IGNORECASE)
 # The crates with a `links` key whose C code `c_libraries` covers.
-NATIVE_CRATES = {"aws-lc-rs", "aws-lc-sys", "mlua-sys", "ring", "zstd-sys"}
+NATIVE_CRATES = {"aws-lc-rs", "aws-lc-sys", "mlua-sys", "zstd-sys"}
 # These crates ship no license file. Another crate of the same repository does.
 LICENSED_WITH = {"mlua-sys": "mlua"}
 
@@ -42,11 +42,10 @@ class Component:
 
 def list_components() -> list[Component]:
     host = run("rustc", "--print", "host-tuple")
-    options = ["--locked", "--features=aws-lc-rs"]
-    metadata = run("cargo", "metadata", *options, "--format-version=1", f"--filter-platform={host}")
+    metadata = run("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={host}")
     packages = json.loads(metadata)["packages"]
     by_name = {package["name"]: package for package in packages}
-    tree = run("cargo", "tree", *options, "--package=russet", "--edges=normal,no-proc-macro", "--prefix=none")
+    tree = run("cargo", "tree", "--locked", "--package=russet", "--edges=normal,no-proc-macro", "--prefix=none")
     linked = set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
     crates = [crate(package, by_name) for package in packages if (package["name"], package["version"]) in linked]
     return [*c_libraries(by_name), uplot(), *standard_library(), *crates]
@@ -70,7 +69,6 @@ def c_libraries(by_name: dict[str, Package]) -> list[Component]:
     [lua] = directory_of(by_name["lua-src"]).glob("lua-5.1.*")
     zstd = directory_of(by_name["zstd-sys"]) / "zstd"
     aws_lc = directory_of(by_name["aws-lc-sys"]) / "aws-lc"
-    ring = by_name["ring"]
     return [
         Component(
             name="jemalloc",
@@ -106,15 +104,6 @@ def c_libraries(by_name: dict[str, Package]) -> list[Component]:
             url="https://github.com/aws/aws-lc",
             texts=license_texts(aws_lc),
             parent="aws-lc-sys",
-        ),
-        # The C and assembly code of ring derives from BoringSSL, and has no version of its own.
-        Component(
-            name="ring-core",
-            version=ring["version"],
-            license=ring["license"],
-            url=ring["repository"],
-            texts=license_texts(directory_of(ring)),
-            parent="ring",
         ),
     ]
 

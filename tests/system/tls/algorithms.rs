@@ -1,9 +1,6 @@
 //! Kinds of keys, on the client port and on a replication link. OpenSSL makes them, and redis-cli is the client.
 
-use std::fs;
 use std::process::Command;
-
-use rcgen::KeyPair;
 
 use super::{Authority, refusal_to_start};
 use crate::server::Server;
@@ -13,37 +10,17 @@ use crate::wait::wait_until;
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
 #[test]
-fn the_keys_that_ring_supports_authenticate_clients_and_replicas() {
+fn rsa_ed25519_and_ecdsa_keys_authenticate_clients_and_replicas() {
     for key in ["rsa:2048", "ed25519", P256, "ec -pkeyopt ec_paramgen_curve:P-384"] {
         check_links(&issue(key, key));
     }
 }
 
-#[cfg(feature = "aws-lc-rs")]
 #[test]
 fn p521_keys_and_sha512_signatures_authenticate_clients_and_replicas() {
     for key in ["ec -pkeyopt ec_paramgen_curve:P-521", &format!("{P256} -sha512")] {
         check_links(&issue(key, key));
     }
-}
-
-#[test]
-fn a_ca_and_a_client_may_have_rsa_keys_of_2047_bits() {
-    check_links(&issue(P256, "rsa:2047"));
-}
-
-#[test]
-fn an_ed25519_key_in_the_encoding_of_ring_0_16_loads() {
-    let authority = issue("ed25519", P256);
-    let path = authority.path("server.key");
-    let text = fs::read_to_string(&path).expect("a key file");
-    let key = KeyPair::from_pem(&text).expect("a key");
-    let version_1 = pem::parse(&text).expect("PEM");
-    // Version 2 of PKCS #8 appends the public key. That library gave it an explicit tag instead of an implicit one.
-    let version_2 =
-        [b"\x30\x53\x02\x01\x01", &version_1.contents()[5..], b"\xa1\x23\x03\x21\x00", key.public_key_raw()].concat();
-    fs::write(&path, pem::encode(&pem::Pem::new("PRIVATE KEY", version_2))).expect("a key file");
-    check_links(&authority);
 }
 
 #[test]

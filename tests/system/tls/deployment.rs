@@ -221,12 +221,11 @@ fn tls_groups_selects_the_key_exchange() {
     let mut lab = lab_with_certificates();
     lab.start(0, RUSSET, &(tls_options(0, "modern") + " --tls-auth-clients no"));
     lab.ok("ping @0 --live --wait 60");
-    let has_ml_kem = cfg!(feature = "aws-lc-rs");
     for (groups, offered, connects) in [
-        ("DEFAULT", "X25519MLKEM768", has_ml_kem),
+        ("DEFAULT", "X25519MLKEM768", true),
         ("P-384", "X25519MLKEM768:X25519", false),
         ("P-384", "X25519:P-384", true),
-        ("X25519MLKEM768", "X25519MLKEM768", has_ml_kem),
+        ("X25519MLKEM768", "X25519MLKEM768", true),
         ("X25519MLKEM768", "X25519", true),
         ("X25519MLKEM768", "P-256", false),
     ] {

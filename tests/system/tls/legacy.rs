@@ -138,13 +138,6 @@ fn an_unsupported_curve_is_named() {
     assert!(log.contains("the curve secp256k1 is not supported"), "{log}");
 }
 
-#[cfg(not(feature = "aws-lc-rs"))]
-#[test]
-fn a_build_with_ring_names_the_feature_that_p521_needs() {
-    let log = refusal_of_curve("secp521r1");
-    assert!(log.contains("P-521 (secp521r1) is not supported; build Russet with --features aws-lc-rs"), "{log}");
-}
-
 /// The log of a server whose own key is on this curve.
 fn refusal_of_curve(curve: &str) -> String {
     let authority = Authority::new();

@@ -12,8 +12,6 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::name::Name;
 
-use crate::crypto;
-
 /// The ASN.1 string types whose encoded bytes are the text itself.
 const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 
@@ -34,9 +32,6 @@ pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
     let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
     // An ECDSA key names its curve in the parameters. For EdDSA, the algorithm itself is the curve.
     let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
-    if id == SECP_521_R_1 && !crypto::SUPPORTS_P521 {
-        return Some("the curve P-521 (secp521r1) is not supported; build Russet with --features aws-lc-rs".to_owned());
-    }
     let number = id.to_string();
     let is_unsupported_ec = is_ec && ![SECP_256_R_1, SECP_384_R_1, SECP_521_R_1].contains(&id);
     let name = match UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number) {

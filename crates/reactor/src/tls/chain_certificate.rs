@@ -178,7 +178,7 @@ mod tests {
         params.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees });
         let encoded = params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
         let original = ChainCertificate::parse(encoded.der()).expect("a valid certificate");
-        let algorithms = crate::crypto::default_provider().signature_verification_algorithms.all;
+        let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
         assert!(original.is_signed_by(&original, algorithms));
         for index in 0..original.der.len() {
             for bit in 0..8 {

@@ -2,7 +2,7 @@
 
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
-use crate::crypto::cipher_suite;
+use rustls::crypto::aws_lc_rs::cipher_suite;
 
 /// Cipher suites of TLS 1.2 by the names that OpenSSL gives them, the strongest first.
 const TLS12_SUITES: [(&str, SupportedCipherSuite); 6] = [

@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use rustls::Error;
 
 use crate::base::disk::reason;
-use crate::crypto;
 
 pub(crate) struct HandshakeFailure {
     pub(crate) kind: FailureKind,
@@ -45,8 +44,7 @@ fn describe(error: &io::Error) -> String {
     match tls_error(error) {
         // A client withholds a certificate whose key none of the offered signature schemes fits.
         Some(Error::NoCertificatesPresented) => {
-            let p521 = if crypto::SUPPORTS_P521 { "" } else { "P-521 (secp521r1), " };
-            format!("{error}, or only one with an unsupported curve such as {p521}secp256k1 or Ed448")
+            format!("{error}, or only one with an unsupported curve such as secp256k1 or Ed448")
         }
         // The text may quote the peer's certificate.
         Some(error) => error.to_string().replace(char::is_control, " "),

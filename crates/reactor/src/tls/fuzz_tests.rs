@@ -14,7 +14,6 @@ use super::certificate;
 use super::trust::{Source, Trusted};
 use super::verifier::{Peer, Verifier};
 use crate::base::rng::Rng;
-use crate::crypto;
 
 /// A subject or an issuer. Different keys can have the same name.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -118,7 +117,7 @@ fn verifier(roots: &[CertificateDer<'_>]) -> Verifier {
     for root in roots {
         let _ = trusted.add(Source::File("roots"), root);
     }
-    let algorithms = crypto::default_provider().signature_verification_algorithms;
+    let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
     Verifier {
         trusted: Arc::new(trusted),
         algorithms,

@@ -1,18 +1,18 @@
 //! `tls-groups`: the groups for the key exchange, in the syntax of OpenSSL.
 
 use rustls::crypto::SupportedKxGroup;
+use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, kx_group};
 use rustls::sign::SigningKey;
 use rustls::{NamedGroup, SignatureScheme};
 
 use crate::base::log;
-use crate::crypto::{ALL_KX_GROUPS, kx_group};
 
 type Group = &'static dyn SupportedKxGroup;
 
 /// The groups of Russet 0.5.0, which ignored the directive. They are also the only ones for TLS 1.2.
 const CLASSIC: [NamedGroup; 3] = [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1];
 
-/// The groups without `tls-groups`, as far as the cryptographic library has them. Outgoing connections use the first.
+/// The groups without `tls-groups`. Outgoing connections use the first.
 /// rustls's own order starts with groups that take several times as long.
 pub(super) fn defaults() -> Vec<Group> {
     ["X25519", "P-256", "P-384", "X25519MLKEM768"].into_iter().filter_map(find).collect()

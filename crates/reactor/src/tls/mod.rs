@@ -20,6 +20,7 @@ mod own_chain;
 mod path;
 mod pem_file;
 mod private_key;
+mod provider;
 mod refusal;
 mod restrictions;
 mod session_cache;
@@ -40,7 +41,6 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use crate::base::log;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
-use crate::crypto;
 use crate::state::certificates::{Certificate, Certificates};
 
 use ciphers::{parse_protocols, tls12_suites, tls13_suites};
@@ -70,7 +70,7 @@ impl<'a> TlsSettings<'a> {
     /// A description of the problem, for the log.
     pub fn read(config: &'a Config) -> Result<TlsSettings<'a>, String> {
         let versions = parse_protocols(&config.tls_protocols.display())?;
-        let mut provider = crypto::default_provider();
+        let mut provider = provider::seeded()?;
         provider.cipher_suites = tls13_suites(&config.tls_ciphersuites.display())?;
         provider.cipher_suites.extend(tls12_suites(&config.tls_ciphers.display())?);
         provider.kx_groups = groups::select(&config.tls_groups.display(), groups::defaults());

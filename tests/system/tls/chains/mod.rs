@@ -10,6 +10,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Arc;
 
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -153,7 +154,7 @@ impl Subject {
     fn admits(&mut self, chain: &Chain, link: Link) -> bool {
         let certificates = CertificateDer::pem_slice_iter(chain.sent.as_bytes()).flatten().collect();
         let key = PrivateKeyDer::from_pem_slice(chain.key.as_bytes()).unwrap();
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+        let key = aws_lc_rs::sign::any_supported_type(&key).unwrap();
         let identity = CertifiedKey::new(certificates, key);
         match link {
             Link::ClientPort => {
@@ -168,7 +169,7 @@ impl Subject {
 
     /// Whether the server sends a request to a master that presents `identity`.
     fn admits_master(&mut self, identity: CertifiedKey) -> bool {
-        let provider = super::ring_provider();
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         // A ticket would make Redis block until it has a reply.

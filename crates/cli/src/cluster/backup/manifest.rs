@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
@@ -18,7 +19,6 @@ use crate::base::sha::hex;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::rdb_file;
 use crate::output::PathContext;
-use crate::reactor::crypto::digest::{Context, SHA256};
 use crate::text_file;
 use russet_protocols::cluster::slots::SlotSet;
 
