@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Texts {
     bytes: Vec<u8>,
-    ends: SmallVec<[usize; 4]>,
+    ends: SmallVec<usize, 4>,
 }
 
 impl Texts {

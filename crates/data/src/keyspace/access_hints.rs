@@ -347,7 +347,7 @@ impl Keyspace {
     /// Applies the hints whose keys exist. All buckets and then all entries are prefetched first, so that their cache
     /// misses overlap.
     fn merge_access_bits(&mut self, db: DbIndex, hints: &[Hint<'_>], loaded_at: UnixMillis) {
-        let mut hashes = smallvec::SmallVec::<[u64; PREFETCH_KEYS]>::new();
+        let mut hashes = smallvec::SmallVec::<u64, PREFETCH_KEYS>::new();
         for hint in hints {
             let hash = self.prefetch_bucket(db, hint.key);
             hashes.push(hash);

@@ -174,7 +174,7 @@ impl Db<'_> {
             return;
         }
         for group in arguments.chunks(16 * step).take(KEYS_MAX / 16) {
-            let hashes: smallvec::SmallVec<[u64; 16]> =
+            let hashes: smallvec::SmallVec<u64, 16> =
                 group.iter().step_by(step).map(|key| keyspace.prefetch_bucket(db, key)).collect();
             for &hash in &hashes {
                 keyspace.prefetch_entry(db, hash);
@@ -191,8 +191,7 @@ impl Db<'_> {
         if arguments.len() > 3 * step
             && let Some(Value::Object(object)) = self.view(key).map(EntryRef::value)
         {
-            let names: smallvec::SmallVec<[_; 32]> =
-                arguments.iter().step_by(step).take(ELEMENTS_MAX).copied().collect();
+            let names: smallvec::SmallVec<_, 32> = arguments.iter().step_by(step).take(ELEMENTS_MAX).copied().collect();
             object.prefetch_elements(&names);
         }
     }

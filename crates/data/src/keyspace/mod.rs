@@ -507,7 +507,7 @@ impl Keyspace {
 
     /// Prefetches the objects of keys after `prefetch_entry`, and then the headers of long strings.
     pub fn prefetch_objects(&self, keys: impl Iterator<Item = (DbIndex, u64)>) {
-        let objects: SmallVec<[_; 16]> =
+        let objects: SmallVec<_, 16> =
             keys.filter_map(|(db, hash)| self.dbs[usize::from(db.0)].table().prefetch_object(hash)).collect();
         for object in objects {
             if let Object::Blob(blob) = object {

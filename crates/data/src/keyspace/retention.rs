@@ -45,7 +45,7 @@ pub struct Retention {
 #[derive(Default)]
 struct HeldKey {
     /// The holders of the key's value, oldest first.
-    holders: SmallVec<[Holder; 1]>,
+    holders: SmallVec<Holder, 1>,
     /// The thread's allocation balance when a command obtained write access. Cleared when the command reports its
     /// change.
     opened_at: Option<i64>,

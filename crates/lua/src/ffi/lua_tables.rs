@@ -183,7 +183,7 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
 /// # Safety
 /// The stack must have a free slot.
 unsafe fn sort_numbers(state: *mut ffi::lua_State, len: usize) -> bool {
-    let mut numbers: SmallVec<[f64; 64]> = SmallVec::with_capacity(len);
+    let mut numbers: SmallVec<f64, 64> = SmallVec::with_capacity(len);
     // SAFETY: by the contract. None of these functions raises an error: every key that is written to has a value
     // already, and no read-only table has integer keys.
     unsafe {

@@ -509,7 +509,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     check_growth(cx, len)?;
-    let strings: SmallVec<[_; 4]> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
+    let strings: SmallVec<_, 4> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
     let result = Shared::new(crate::types::bit_operation::combine_bits(operation, &strings));
     drop(strings);
     if is_newer_operation {

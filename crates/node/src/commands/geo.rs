@@ -373,7 +373,7 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError>
 /// with ties to even.
 fn reply_distance(cx: &mut DataContext<'_>, distance: f64) {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
-    let mut text = SmallVec::<[u8; 32]>::from_slice(itoa::Buffer::new().format(scaled / 10_000).as_bytes());
+    let mut text = SmallVec::<u8, 32>::from(itoa::Buffer::new().format(scaled / 10_000).as_bytes());
     text.push(b'.');
     text.extend([1000, 100, 10, 1].map(|unit| b'0' + (scaled / unit % 10) as u8));
     cx.reply.bulk(&text);
@@ -513,7 +513,7 @@ struct Search<'a> {
 
 /// A search result.
 struct SearchResult {
-    member: SmallVec<[u8; 24]>,
+    member: SmallVec<u8, 24>,
     score: f64,
     /// The distance from the centre, in the unit of the search. It may be 0 if the search does not use it.
     distance: f64,
@@ -703,7 +703,7 @@ impl<'a> Search<'a> {
                 if let Some(distance) = distance
                     && self.polygon.as_ref().is_none_or(|polygon| polygon.contains(point))
                 {
-                    let member = SmallVec::from_slice(member.as_bytes(&mut digits));
+                    let member = SmallVec::from(member.as_bytes(&mut digits));
                     found.push(SearchResult { member, score, distance: distance / self.unit });
                 }
             }

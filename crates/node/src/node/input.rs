@@ -186,7 +186,7 @@ impl Node {
     /// Executes the requests that were parsed ahead. The offsets in the result refer to the whole batch.
     fn execute_parsed(&mut self, batch: &mut ReadBatch, read: &Read) -> Used {
         let mut done = read.bytes.start as usize;
-        let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
+        let mut argv: SmallVec<&[u8], 24> = SmallVec::new();
         let buf = &batch.bytes[..read.bytes.end as usize];
         for index in widen(&read.requests) {
             if index >= batch.prefetched && index + 1 < batch.requests.len() {
@@ -218,7 +218,7 @@ impl Node {
             return end;
         }
         let runs = requests.chunk_by(|one, next| one.client_index == next.client_index);
-        let runs: SmallVec<[_; 16]> = runs.filter_map(|run| Some((clients.at(run[0].client_index)?.db, run))).collect();
+        let runs: SmallVec<_, 16> = runs.filter_map(|run| Some((clients.at(run[0].client_index)?.db, run))).collect();
         for &(db, run) in &runs {
             for request in run {
                 keyspace.prefetch_bucket_of_hash(db, request.hash);
@@ -421,7 +421,7 @@ impl Node {
                     parser.reset();
                 }
                 Some(Ok(Status::Inline { consumed, argv })) => {
-                    let argv: SmallVec<[&[u8]; 8]> = argv.iter().map(Vec::as_slice).collect();
+                    let argv: SmallVec<&[u8], 8> = argv.iter().map(Vec::as_slice).collect();
                     self.server.metrics.slot_stats.inline_bytes = Some(consumed);
                     self.batch.turn_requests += 1;
                     let flow = execute_request(&mut self.server, index, &argv, &[]);
@@ -453,7 +453,7 @@ impl Node {
     /// Executes the batch. Returns `Some` if the client must stop, or if its time slice is used up.
     fn execute_batch(&mut self, client_index: ClientIndex, buf: &[u8]) -> Option<Used> {
         self.prefetch(client_index, buf);
-        let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
+        let mut argv: SmallVec<&[u8], 24> = SmallVec::new();
         for index in 0..self.batch.requests.len() {
             let request = self.batch.requests[index];
             argv.clear();
@@ -681,9 +681,9 @@ impl Node {
     /// Executes a request with long arguments. Returns the input after it, or None if no more of the client's requests
     /// may be executed for now.
     fn execute_partial(&mut self, client_index: ClientIndex, mut partial: Box<Partial>) -> Option<Box<Partial>> {
-        let mut bigs: SmallVec<[BigArg; 2]> = SmallVec::new();
+        let mut bigs: SmallVec<BigArg, 2> = SmallVec::new();
         let flow = {
-            let mut argv: SmallVec<[&[u8]; 16]> = SmallVec::new();
+            let mut argv: SmallVec<&[u8], 16> = SmallVec::new();
             for (index, arg) in partial.parser.args.iter().enumerate() {
                 match *arg {
                     ArgAt::Buffer { start, len } => argv.push(&partial.buf[start..start + len]),

@@ -46,7 +46,7 @@ pub(super) fn parse_first(
         ArgAt::Buffer { start, len } => bytes.get(start..start + len),
         ArgAt::Big(_) => None,
     };
-    let (argv, consumed): (SmallVec<[&[u8]; 8]>, _) = match &status {
+    let (argv, consumed): (SmallVec<&[u8], 8>, _) = match &status {
         Status::Complete { consumed } => (parser.args.iter().filter_map(in_buffer).collect(), *consumed),
         Status::Inline { consumed, argv } => (argv.iter().map(Vec::as_slice).collect(), *consumed),
         Status::Nothing { consumed } => return Some((Class::Handshake, *consumed)),

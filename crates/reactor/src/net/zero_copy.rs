@@ -51,7 +51,7 @@ pub(super) fn write<'a>(
     string_at: &dyn Fn(usize) -> Option<&'a Shared<Vec<u8>>>,
 ) -> io::Result<usize> {
     let socket = SockRef::from(stream);
-    let mut copied = SmallVec::<[IoSlice<'_>; 8]>::new();
+    let mut copied = SmallVec::<IoSlice<'_>, 8>::new();
     let mut total = 0;
     for (index, slice) in slices.iter().enumerate() {
         let is_candidate = slice.len() >= SPLICED_BYTES_MIN && IS_ENABLED.load(Ordering::Relaxed);
@@ -74,7 +74,7 @@ pub(super) fn write<'a>(
         copied.clear();
         copied.push(IoSlice::new(&slice[pages.start + sent..]));
         if sent < pages.len() {
-            copied.extend_from_slice(&slices[index + 1..]);
+            copied.extend(&slices[index + 1..]);
             break;
         }
     }

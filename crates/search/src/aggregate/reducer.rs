@@ -80,7 +80,7 @@ pub(crate) struct Numbers {
 /// with the hash of their row. An item of COLLECT is a sort key, an entry, and the length of the key.
 #[derive(Default)]
 pub(crate) struct Items {
-    counts: BTreeMap<SmallVec<[u8; 16]>, u64>,
+    counts: BTreeMap<SmallVec<u8, 16>, u64>,
     bytes: usize,
     /// The sum of all counts that were added.
     total: u64,
@@ -315,7 +315,7 @@ impl Items {
         if self.counts.len() == capacity && self.counts.last_key_value().is_none_or(|(last, _)| item > &last[..]) {
             return;
         }
-        match self.counts.entry(SmallVec::from_slice(item)) {
+        match self.counts.entry(SmallVec::from(item)) {
             Entry::Occupied(mut entry) => *entry.get_mut() = entry.get().saturating_add(count),
             Entry::Vacant(entry) => {
                 entry.insert(count);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::geohash;
 use crate::base::number::parse_f64;
@@ -48,9 +48,9 @@ pub(crate) struct Values<'a> {
     /// Whether the document has the field. A JSON null or empty array is present, but has no values.
     pub is_present: bool,
     /// The values of a TEXT, TAG or GEO field.
-    pub texts: SmallVec<[Text<'a>; 1]>,
+    pub texts: SmallVec<Text<'a>, 1>,
     /// The values of a NUMERIC or GEO field.
-    pub numbers: SmallVec<[f64; 1]>,
+    pub numbers: SmallVec<f64, 1>,
     pub vectors: Vec<Vec<f32>>,
 }
 
@@ -184,7 +184,7 @@ fn from_json<'a>(field: &Field, matches: &[Value<'a>]) -> Result<Values<'a>, Str
         (kind, [Value::Array(array)]) => array.values().try_for_each(|value| values.push_element(kind, value))?,
         (kind, [_, _, ..]) => matches.iter().try_for_each(|value| values.push_element(kind, *value))?,
         (FieldKind::Tag { .. }, [Value::Bool(flag)]) => {
-            values.texts = smallvec![if *flag { &b"true"[..] } else { b"false" }.into()];
+            values.texts = SmallVec::from([if *flag { &b"true"[..] } else { b"false" }.into()]);
         }
         (FieldKind::Numeric, [Value::Number(number)]) => values.numbers.push(number.to_f64()),
         (kind @ (FieldKind::Text { .. } | FieldKind::Tag { .. } | FieldKind::Geo), [Value::String(text)]) => {

@@ -11,7 +11,7 @@ const CHUNK_ITEMS_MAX: usize = 256;
 #[derive(Clone)]
 pub(crate) struct SortedList<T> {
     /// The chunks in order. None of them is empty.
-    chunks: SmallVec<[Chunk<T>; 1]>,
+    chunks: SmallVec<Chunk<T>, 1>,
     len: usize,
     /// The total capacity of all chunks, in items.
     capacity: usize,

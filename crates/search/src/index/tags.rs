@@ -39,7 +39,7 @@ impl TagIndex {
 
     /// Replaces the tags of a document by those in these values.
     pub(crate) fn set(&mut self, doc: DocId, values: &[Text<'_>], budget: &mut Budget) {
-        let mut new = SmallVec::<[TermId; 8]>::new();
+        let mut new = SmallVec::<TermId, 8>::new();
         for value in values {
             budget.spend(value.len());
             for part in value.split(|&byte| Some(byte) == self.separator) {
@@ -53,7 +53,7 @@ impl TagIndex {
         budget.spend(50 * new.len());
         new.sort_unstable();
         new.dedup();
-        let old: SmallVec<[TermId; 8]> = self.tags(doc).collect();
+        let old: SmallVec<TermId, 8> = self.tags(doc).collect();
         if old == new {
             return;
         }

@@ -23,7 +23,7 @@ const ADMIT_NS: usize = 20;
 const KEEP_NS: usize = 250;
 
 /// The distances of a match, as in `Match::distances`.
-pub(crate) type Distances = SmallVec<[f64; 1]>;
+pub(crate) type Distances = SmallVec<f64, 1>;
 
 /// The best matches of the steps so far, without their content.
 pub(crate) struct Top {
@@ -101,7 +101,7 @@ impl<'a> Batch<'a> {
         // `absorb` copies at most `limit` candidates; that work is charged to the budget here.
         let is_copied = self.candidates.len() < self.limit;
         budget.spend(if is_copied { KEEP_NS + position.rank.text().len() / 8 } else { ADMIT_NS });
-        let distances = Distances::from_slice(found.distances);
+        let distances = Distances::from(found.distances);
         self.candidates.push(Candidate { position, doc: found.doc, score: found.score, distances });
         if self.candidates.len() >= BATCH_LEN_MIN.max(2 * self.limit) {
             self.prune();

@@ -78,7 +78,7 @@ impl VectorIndex {
     /// comparison.
     pub fn set(&mut self, doc: u32, vectors: &[Vec<f32>], budget: &mut Budget) {
         let store = |vector: &Vec<f32>| self.set.store(&element::rounded(self.spec.element, vector));
-        let stored: SmallVec<[Stored; 1]> = vectors.iter().filter_map(store).collect();
+        let stored: SmallVec<Stored, 1> = vectors.iter().filter_map(store).collect();
         budget.spend(20 + vectors.len() * self.spec.dim * 4);
         let was_present = self.contains(doc);
         let pairs = self.elements(doc).zip(&stored);

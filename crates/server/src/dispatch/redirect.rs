@@ -103,7 +103,7 @@ struct KeyAccess<'a> {
     /// The database of the next command. A SELECT in a transaction changes it.
     db: DbIndex,
     /// The keys, without shard channels.
-    keys: SmallVec<[Key<'a>; 16]>,
+    keys: SmallVec<Key<'a>, 16>,
     is_cross_slot: bool,
     writes: bool,
     /// Whether the request names shard channels rather than keys.

@@ -357,7 +357,7 @@ fn refused(stats: &mut Stats, error: &CommandError) -> Vec<u8> {
 /// Executes a command for a script, and puts the reply into the call's exchange.
 fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, call: &mut Call) {
     let Exchange { argv, reply } = &mut *call.exchange;
-    let argv: SmallVec<[&[u8]; 8]> = argv.iter().collect();
+    let argv: SmallVec<&[u8], 8> = argv.iter().collect();
     let id = match may_execute(server, index, running, &argv, call.words) {
         Ok(id) => id,
         Err((id, error)) => {

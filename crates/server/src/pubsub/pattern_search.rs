@@ -51,11 +51,11 @@ fn first_difference(pattern: &[u8], channel: &[u8]) -> Option<usize> {
 
 /// The least key that could match `channel`, and sorts after all keys that start with `rejected`. Only the last byte
 /// of `rejected` differs from the channel.
-fn next_candidate(rejected: &[u8], channel: &[u8]) -> Option<SmallVec<[u8; 64]>> {
+fn next_candidate(rejected: &[u8], channel: &[u8]) -> Option<SmallVec<u8, 64>> {
     for (index, rejected_byte) in rejected.iter().enumerate().rev() {
         let possible = SPECIAL.iter().chain(channel.get(index));
         let Some(&byte) = possible.filter(|byte| *byte > rejected_byte).min() else { continue };
-        let mut key = SmallVec::from_slice(&rejected[..index]);
+        let mut key = SmallVec::from(&rejected[..index]);
         key.push(byte);
         return Some(key);
     }

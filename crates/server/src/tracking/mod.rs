@@ -37,7 +37,7 @@ pub(crate) struct Change {
     /// The client that changed the key. None if several clients did, or the server itself.
     pub(crate) by: Option<Reader>,
     /// The databases in which the key has changed, which determine the users who may see its name.
-    pub(crate) dbs: SmallVec<[DbIndex; 4]>,
+    pub(crate) dbs: SmallVec<DbIndex, 4>,
 }
 
 /// The pending changes under one prefix, and the clients that have subscribed to it.

@@ -147,7 +147,7 @@ impl Table {
         for index in first..=last {
             prefetch(segment.bucket(index).cast());
         }
-        let mut entries = SmallVec::<[RawEntry; 64]>::new();
+        let mut entries = SmallVec::<RawEntry, 64>::new();
         for index in first..first + buckets {
             // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
             let bucket = unsafe { &*segment.bucket(if index < buckets { index } else { index - buckets }) };

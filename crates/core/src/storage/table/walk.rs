@@ -206,7 +206,7 @@ impl Table {
             bits => (usize::from(segment.buckets()) << bits, area_len),
         };
         let wanted = count.saturating_mul(bucket_count).div_ceil(len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
-        let mut buckets = SmallVec::<[_; BUCKETS_MAX]>::new();
+        let mut buckets = SmallVec::<_, BUCKETS_MAX>::new();
         while buckets.len() < wanted {
             let (segment, depth) = self.directories.find(hash);
             // Prefetch the segment's header too, because removing an entry changes it.
@@ -218,7 +218,7 @@ impl Table {
             }
             hash = self.next_segment_wrapping(hash, depth);
         }
-        let mut entries = SmallVec::<[_; 64]>::new();
+        let mut entries = SmallVec::<_, 64>::new();
         for &(near, bucket) in &buckets {
             for raw in bucket.slots.iter().flatten() {
                 prefetch(raw.as_ptr());

@@ -137,7 +137,7 @@ impl Builder {
 }
 
 fn repeats_name(mut items: &[u8]) -> bool {
-    let mut names = smallvec::SmallVec::<[&[u8]; 32]>::new();
+    let mut names = smallvec::SmallVec::<&[u8], 32>::new();
     while !items.is_empty() {
         names.push(packed::take_item(Kind::Object, &mut items).0);
     }

@@ -3,7 +3,7 @@
 //! Matches are sequences of positions, which a change of their container invalidates. A value is therefore changed
 //! before its container.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::builder::Builder;
 use super::document::Target;
@@ -64,7 +64,7 @@ impl Document {
             Write::Replace => targets = outermost(targets),
             Write::Merge => budget.spend((targets.len() - 1).saturating_mul(growth.bytes * MERGE_STEPS_PER_BYTE))?,
         }
-        check_growth(&targets.iter().collect::<SmallVec<[_; 1]>>(), growth, budget)?;
+        check_growth(&targets.iter().collect::<SmallVec<_, 1>>(), growth, budget)?;
         targets.sort_unstable();
         targets.dedup();
         if write == Write::Merge {
@@ -156,8 +156,8 @@ impl Document {
         let matches = path.locate(self.value(), budget)?;
         let mut results: Vec<Option<T>> = matches.iter().map(|_| None).collect();
         let applicable = matches.into_iter().enumerate().filter(|(_, (_, value))| applies(*value));
-        let mut targets: SmallVec<[_; 1]> = applicable.map(|(index, (location, _))| (location, index)).collect();
-        check_growth(&targets.iter().map(|(location, _)| location).collect::<SmallVec<[_; 1]>>(), growth, budget)?;
+        let mut targets: SmallVec<_, 1> = applicable.map(|(index, (location, _))| (location, index)).collect();
+        check_growth(&targets.iter().map(|(location, _)| location).collect::<SmallVec<_, 1>>(), growth, budget)?;
         targets.sort_unstable();
         let original = (targets.len() > 1).then(|| self.clone());
         let mut outcome = Ok(());
@@ -199,7 +199,7 @@ impl Document {
         for (name, patch) in members.items() {
             match (patch, self.container().find(name)) {
                 (Value::Null, _) => self.remove_member(name),
-                (_, Some((position, _))) => self.edit(smallvec![position], |member| member.merge(patch)),
+                (_, Some((position, _))) => self.edit(SmallVec::from([position]), |member| member.merge(patch)),
                 (_, None) => {
                     let mut member = Document::from(Value::Null);
                     member.merge(patch);
@@ -228,8 +228,8 @@ fn locations(document: &Document, path: &Path, budget: &mut Budget) -> Result<Ve
 }
 
 /// Pairs each location with its index in `locations`, and sorts the pairs by location.
-fn numbered(locations: impl IntoIterator<Item = Location>) -> SmallVec<[Target; 1]> {
-    let mut targets: SmallVec<_> = locations.into_iter().zip(0..).collect();
+fn numbered(locations: impl IntoIterator<Item = Location>) -> SmallVec<Target, 1> {
+    let mut targets: SmallVec<_, _> = locations.into_iter().zip(0..).collect();
     targets.sort_unstable();
     targets
 }

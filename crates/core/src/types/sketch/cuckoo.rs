@@ -300,7 +300,7 @@ impl Layer {
     /// Stores the fingerprint by moving others to their alternate buckets. Undoes all moves if that fails.
     fn place_by_eviction(&mut self, parameters: CuckooParameters, mut probe: Probe) -> bool {
         let size = usize::from(parameters.bucket_size);
-        let mut evicted = SmallVec::<[(usize, u8); 32]>::new();
+        let mut evicted = SmallVec::<(usize, u8), 32>::new();
         for victim in (0..size).cycle().take(parameters.max_iterations.into()) {
             let slot = self.bucket(size, probe).start + victim;
             let fingerprint = self.slots.get(slot);

@@ -159,7 +159,7 @@ impl Keyspace {
         // Do not train the model while some keys still have access bits of the previous policy.
         let ticks = if self.access_walk.is_none() { model.begin_observation() } else { None };
         for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
-            let mut observed = SmallVec::<[u32; 64]>::new();
+            let mut observed = SmallVec::<u32, 64>::new();
             db.table().sample_batch(self.evict_pool.next_place(db.table()), count, |near, entry| {
                 if entry.is_blessed() {
                     return;

@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[JSON_GET, JSON_MGET, JSON_RESP];
 
 const COMPLEXITY: &str = "O(N), N the size of the values, or of the document for a path with wildcards or filters";
 
-type Results<'a> = SmallVec<[Item<'a>; 1]>;
+type Results<'a> = SmallVec<Item<'a>, 1>;
 
 const JSON_GET: Command = Command {
     info: CommandInfo {
@@ -39,7 +39,7 @@ const JSON_GET: Command = Command {
 fn json_get(cx: &mut DataContext<'_>) -> CommandResult {
     let mut style = Style::default();
     let mut format = Format::Text;
-    let mut paths = SmallVec::<[&[u8]; 4]>::new();
+    let mut paths = SmallVec::<&[u8], 4>::new();
     let mut args = cx.argv[2..].iter().copied();
     while let Some(arg) = args.next() {
         let is = |keyword: &str| arg.eq_ignore_ascii_case(keyword.as_bytes());

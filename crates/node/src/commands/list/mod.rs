@@ -586,7 +586,7 @@ fn lpos(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let order = if options.rank > 0 { Order::Forward } else { Order::Backward };
     let mut skipped = options.rank.unsigned_abs() - 1;
-    let mut found = SmallVec::<[usize; 4]>::new();
+    let mut found = SmallVec::<usize, 4>::new();
     find(list, &needle, order, options.max_len, |number| {
         match skipped.checked_sub(1) {
             Some(fewer) => skipped = fewer,

@@ -87,7 +87,7 @@ const CMS_INCRBY: Command = Command {
 fn cms_incrby(cx: &mut DataContext<'_>) -> CommandResult {
     let (pairs, []) = cx.argv[2..].as_chunks::<2>() else { return Err(wrong_arity(cx.argv)) };
     let parse = |[_, increment]: &[&[u8]; 2]| parse_i64(increment).ok_or(error("CMS: Cannot parse number"));
-    let increments = pairs.iter().map(parse).collect::<Result<SmallVec<[i64; 16]>, _>>();
+    let increments = pairs.iter().map(parse).collect::<Result<SmallVec<i64, 16>, _>>();
     if increments.iter().flatten().any(|&increment| increment < 0) {
         cx.check_replicas(Feature::CountMinDecrement, "A negative increment")?;
     }

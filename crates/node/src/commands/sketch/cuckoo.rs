@@ -54,7 +54,7 @@ enum Duplicates {
 }
 
 /// For each item, whether it was inserted.
-type Insertions = SmallVec<[Result<bool, InsertError>; 16]>;
+type Insertions = SmallVec<Result<bool, InsertError>, 16>;
 
 const CF_RESERVE: Command = Command {
     info: CommandInfo {
@@ -496,7 +496,7 @@ fn insert_items(
         cx.db.modified(key);
         if cx.propagates() {
             let inserted = items.iter().zip(&insertions).filter(|(_, insertion)| **insertion == Ok(true));
-            let mut argv = SmallVec::<[&[u8]; 16]>::from_slice(&[b"CF.INSERT", key, b"ITEMS"]);
+            let mut argv = SmallVec::<&[u8], 16>::from(&[b"CF.INSERT", key, b"ITEMS"]);
             argv.extend(inserted.map(|(item, _)| *item));
             cx.propagate_as(&argv);
         }

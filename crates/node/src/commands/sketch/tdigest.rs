@@ -51,7 +51,7 @@ enum RankOrder {
     Descending,
 }
 
-type Values<T> = SmallVec<[T; 16]>;
+type Values<T> = SmallVec<T, 16>;
 
 const TDIGEST_CREATE: Command = Command {
     info: CommandInfo {

@@ -112,7 +112,7 @@ const TOPK_INCRBY: Command = Command {
 fn topk_incrby(cx: &mut DataContext<'_>) -> CommandResult {
     let (pairs, []) = cx.argv[2..].as_chunks::<2>() else { return Err(wrong_arity(cx.argv)) };
     // The items before an invalid increment are counted, and the reply ends with an error.
-    let increments: SmallVec<[i64; 16]> =
+    let increments: SmallVec<i64, 16> =
         pairs.iter().map_while(|[_, increment]| parse_within(increment, 0..=INCREMENT_MAX.into())).collect();
     let valid = increments.len();
     let has_invalid = increments.len() < pairs.len();

@@ -235,7 +235,7 @@ fn add(
 ) -> Result<Added, Error> {
     let default = default_policy(cx);
     let mut changes = Vec::new();
-    let mut destinations: SmallVec<[Key; 4]> = SmallVec::new();
+    let mut destinations: SmallVec<Key, 4> = SmallVec::new();
     let added = update(&mut cx.db, key, |series| {
         destinations.extend(series.rules.iter().map(|rule| rule.destination.clone()));
         let own = policy.or(series.options.duplicate_policy);

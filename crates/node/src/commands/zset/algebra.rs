@@ -390,7 +390,7 @@ fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: Hash
             match index.find(&members, member) {
                 Ok(at) => members[at].0 = aggregate.join(members[at].0, score),
                 Err(vacancy) => {
-                    members.push((score, Member::from_slice(member)));
+                    members.push((score, Member::from(member)));
                     index.add_last(&members, vacancy);
                 }
             }
@@ -423,7 +423,7 @@ fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, see
     const HASH_JOIN_SIZES: std::ops::Range<usize> = 1 << 7..1 << 22;
     let mut members = Vec::new();
     let mut add = |member: &[u8], score| {
-        members.push((score, Member::from_slice(member)));
+        members.push((score, Member::from(member)));
         true
     };
     let smallest_len = sources.iter().map(|(source, _)| source.map_or(0, Source::len)).min();
@@ -487,13 +487,13 @@ fn subtract(sources: &[(Option<Source<'_>>, f64)]) -> Vec<Scored> {
     if first.len().saturating_mul(others.len()) / 2 <= first.len() + all {
         first.each(|member, score| {
             if !others.iter().any(|source| source.score(member).is_some()) {
-                result.push((score, Member::from_slice(member)));
+                result.push((score, Member::from(member)));
             }
             true
         });
     } else {
         let mut left: BTreeMap<Member, f64> = BTreeMap::new();
-        first.each(|member, score| left.insert(Member::from_slice(member), score).is_none());
+        first.each(|member, score| left.insert(Member::from(member), score).is_none());
         for source in others {
             source.each(|member, _| {
                 left.remove(member);

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::base::hash::HashSeed;
 
 /// A short member needs no allocation.
-pub(super) type Member = SmallVec<[u8; 16]>;
+pub(super) type Member = SmallVec<u8, 16>;
 pub(super) type Scored = (f64, Member);
 
 /// The table is at most half full, so no index has all its bits set.

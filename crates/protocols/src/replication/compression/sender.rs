@@ -55,7 +55,7 @@ pub fn send_frames(
         if replica.cursor >= end.min(replication.log.end()) {
             return None;
         }
-        let mut content: SmallVec<[_; 8]> = replication.log.in_memory(replica.cursor..end).collect();
+        let mut content: SmallVec<_, 8> = replication.log.in_memory(replica.cursor..end).collect();
         if content.is_empty() {
             let spilled = match replication.log.read(replica.cursor, &mut replica.read_back) {
                 // The node is woken when the read from disk completes.
@@ -97,7 +97,7 @@ impl Sender {
         content: &[&[u8]],
         write: impl FnOnce(&mut [IoSlice<'_>]) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        let mut encoded = SmallVec::<[_; 8]>::new();
+        let mut encoded = SmallVec::<_, 8>::new();
         for part in content.iter().flat_map(|part| part.chunks(CONTENT_BYTES_MAX)) {
             let start = self.buffer.len();
             let stored = self.encoder.encode(part, &mut self.buffer);
@@ -107,8 +107,7 @@ impl Sender {
             encoded.push((buffered, stored));
         }
         let pieces = encoded.iter().flat_map(|(buffered, stored)| [&self.buffer[buffered.clone()], *stored]);
-        let mut slices: SmallVec<[_; 16]> =
-            pieces.clone().filter(|piece| !piece.is_empty()).map(IoSlice::new).collect();
+        let mut slices: SmallVec<_, 16> = pieces.clone().filter(|piece| !piece.is_empty()).map(IoSlice::new).collect();
         let result = write(&mut slices);
         drop(slices);
 

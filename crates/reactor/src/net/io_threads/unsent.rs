@@ -105,7 +105,7 @@ fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &m
                 offered += count;
                 IoSlice::new(&bytes[..count])
             });
-            let slices: SmallVec<[IoSlice<'_>; SLICES]> = slices.collect();
+            let slices: SmallVec<IoSlice<'_>, SLICES> = slices.collect();
             socket.write_replies(&slices, offered, |index| chunks[index].blob())
         };
         match result {

@@ -117,7 +117,7 @@ impl Expression {
         arguments: &[Expression],
         row: &[Value],
         work: &mut Work,
-    ) -> Result<SmallVec<[Value; 4]>, CommandError> {
+    ) -> Result<SmallVec<Value, 4>, CommandError> {
         let evaluate = |argument: &Expression| {
             let value = argument.evaluate(row, work)?;
             work.charge(value.size()).map(|()| value)

@@ -65,7 +65,7 @@ pub(crate) struct TermScan {
     next_hit: usize,
     /// An index version, and the ascending ids of the exact terms at that version. Used for documents that are
     /// evaluated against their records instead of the bitmaps.
-    resolved: Option<(u64, SmallVec<[TermId; 2]>)>,
+    resolved: Option<(u64, SmallVec<TermId, 2>)>,
 }
 
 enum State {
@@ -351,7 +351,7 @@ impl TermScan {
 
     #[inline(never)]
     fn score_record(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
-        let mut found = SmallVec::<[Occurrence; 8]>::new();
+        let mut found = SmallVec::<Occurrence, 8>::new();
         self.occurrences(visit, |occurrence| found.push(occurrence));
         let Some(scoring) = scoring else { return found.iter().any(|found| found.is_in_fields).then_some(0.0) };
         found.sort_unstable_by_key(|found| found.term);
@@ -391,7 +391,7 @@ impl TermScan {
         if let Selector::Exact(terms) = &self.selector
             && self.resolved.as_ref().is_none_or(|(resolved_at, _)| *resolved_at != version)
         {
-            let mut ids: SmallVec<_> = terms.iter().filter_map(|term| names.find(term)).collect();
+            let mut ids: SmallVec<_, _> = terms.iter().filter_map(|term| names.find(term)).collect();
             ids.sort_unstable();
             visit.cost_ns += LOOKUP_NS * terms.len();
             self.resolved = Some((version, ids));
@@ -418,7 +418,7 @@ impl TermScan {
             }
         } else if let Some(concordance) = &visit.concordance {
             let terms = if self.source == Source::Stems { &concordance.stems } else { &concordance.words };
-            let selected: SmallVec<[_; 2]> = match self.selector {
+            let selected: SmallVec<_, 2> = match self.selector {
                 Selector::Exact(_) => exact.iter().filter_map(|term| terms.get_key_value(term)).collect(),
                 Selector::Pattern(_) => terms.iter().filter(|(term, _)| is_selected(**term)).collect(),
             };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::blocking::{self, Timeout};
 use super::chain::CHUNK_BYTES;
@@ -41,7 +41,7 @@ const SHARED_BYTES_MAX: usize = 4 << 20;
 const SHARED_REPETITIONS_MAX: i64 = 100_000;
 
 pub(super) struct Plan {
-    pub parts: SmallVec<[Part; 1]>,
+    pub parts: SmallVec<Part, 1>,
     pub merge: Merge,
     /// The template of the parts, if the request is broadcast with one part per master.
     pub broadcast: Option<Box<Part>>,
@@ -60,7 +60,7 @@ pub(super) struct Planner<'a> {
 type Share<'a> = (Slot, Vec<&'a [u8]>);
 
 impl Plan {
-    fn new(parts: SmallVec<[Part; 1]>, merge: Merge) -> Plan {
+    fn new(parts: SmallVec<Part, 1>, merge: Merge) -> Plan {
         Plan { parts, merge, broadcast: None, messages: Vec::new() }
     }
 
@@ -93,7 +93,7 @@ impl Planner<'_> {
             }
             (Route::Anywhere, Some(slot)) => {
                 let part = Part { lane: Lane::Shared, ..keyless(slot, argv) };
-                return Ok(Plan::new(smallvec![part], Merge::Receivers(self.view.receivers(argv[1]))));
+                return Ok(Plan::new(SmallVec::from([part]), Merge::Receivers(self.view.receivers(argv[1]))));
             }
             (Route::Database(aggregate), None) | (Route::AllMasters(aggregate), _) => {
                 let mut model = keyless(Slot::default(), argv);
@@ -119,7 +119,7 @@ impl Planner<'_> {
             }
             _ => self.keyed(entry, argv)?,
         };
-        Ok(Plan::new(smallvec![part], Merge::FIRST))
+        Ok(Plan::new(SmallVec::from([part]), Merge::FIRST))
     }
 
     /// Plans a transaction. Each queued command is freed as soon as it is encoded.
@@ -132,7 +132,7 @@ impl Planner<'_> {
         let watched = self.session.watch.as_ref().map(|watch| watch.slot);
         let count = queue.len();
         let first = queue.iter().find_map(|queued| {
-            let argv: SmallVec<[&[u8]; 8]> = queued.argv.iter().map(Vec::as_slice).collect();
+            let argv: SmallVec<&[u8], 8> = queued.argv.iter().map(Vec::as_slice).collect();
             let entry = commands.entry(queued.id);
             let pinned = self.session.identity.pinned;
             match entry.route {
@@ -150,7 +150,7 @@ impl Planner<'_> {
         let condition = if first.is_some() { Condition::Any } else { Condition::Owner };
         let begin = |slot| Part::new(slot, &[b"MULTI"], false).with_condition(condition.clone());
         let mut slot = first.unwrap_or_else(|| self.default_slot());
-        let mut parts: SmallVec<[Part; 1]> = smallvec![begin(slot)];
+        let mut parts: SmallVec<Part, 1> = SmallVec::from([begin(slot)]);
         let mut indexes = BTreeMap::from([(slot, 0)]);
         let mut merges = Vec::new();
         let mut may_split = self.view.config.proxy_split_transactions && watched.is_none() && tested.is_empty();

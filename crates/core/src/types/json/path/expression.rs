@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::types::json::value::Numbers;
 use crate::types::json::{Error, Number, Value};
@@ -153,10 +153,10 @@ impl Relation {
 }
 
 impl<'a> Term<'a> {
-    pub(super) fn into_items(self) -> SmallVec<[Item<'a>; 1]> {
+    pub(super) fn into_items(self) -> SmallVec<Item<'a>, 1> {
         match self {
             Term::Nothing => SmallVec::new(),
-            Term::One(item) => smallvec![item],
+            Term::One(item) => SmallVec::from([item]),
             Term::List(items) => items.into(),
         }
     }

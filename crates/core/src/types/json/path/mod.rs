@@ -24,7 +24,7 @@ pub struct Path {
 }
 
 /// The location of a value in a document: the position of an item at each level, starting at the root.
-pub type Location = SmallVec<[usize; 4]>;
+pub type Location = SmallVec<usize, 4>;
 
 /// A result of a path.
 pub enum Item<'a> {
@@ -73,8 +73,8 @@ struct Segment {
 }
 
 enum Selector {
-    Names(SmallVec<[Box<[u8]>; 1]>),
-    Indexes(SmallVec<[i64; 2]>),
+    Names(SmallVec<Box<[u8]>, 1>),
+    Indexes(SmallVec<i64, 2>),
     Slice { start: Option<i64>, end: Option<i64>, step: usize },
     Wildcard,
     Filter(Box<Expression>),
@@ -145,7 +145,7 @@ impl Path {
     ///
     /// # Errors
     /// If the path is a projection, or a limit is exceeded.
-    pub fn select<'a>(&'a self, root: Value<'a>, budget: &mut Budget) -> Result<SmallVec<[Value<'a>; 1]>, Error> {
+    pub fn select<'a>(&'a self, root: Value<'a>, budget: &mut Budget) -> Result<SmallVec<Value<'a>, 1>, Error> {
         let matches = Evaluator::new(root, budget).select(root, self.segments()?, None)?;
         Ok(matches.into_iter().map(|found| found.value).collect())
     }
@@ -154,7 +154,7 @@ impl Path {
     ///
     /// # Errors
     /// If a limit is exceeded.
-    pub fn evaluate<'a>(&'a self, root: Value<'a>, budget: &mut Budget) -> Result<SmallVec<[Item<'a>; 1]>, Error> {
+    pub fn evaluate<'a>(&'a self, root: Value<'a>, budget: &mut Budget) -> Result<SmallVec<Item<'a>, 1>, Error> {
         Ok(Evaluator::new(root, budget).evaluate(&self.expression, root)?.into_items())
     }
 

@@ -9,7 +9,7 @@
 //! ```
 //! A path is a `sum`, and a filter is an `or`.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use crate::types::json::limits::PATH_DEPTH_MAX;
 use crate::types::json::{Document, Error, Kind, Number, Operator, Value};
@@ -275,7 +275,7 @@ impl Parser<'_> {
             return Err(self.expected(EXPECTED_NAME));
         }
         self.offset += name.len();
-        Ok(Selector::Names(smallvec![name.into()]))
+        Ok(Selector::Names(SmallVec::from([name.into()])))
     }
 
     fn bracketed(&mut self) -> Result<Selector> {
@@ -287,7 +287,7 @@ impl Parser<'_> {
             self.filters -= 1;
             return self.require("]", EXPECTED_OPERATOR).map(|()| Selector::Filter(Box::new(filter)));
         } else if let Some(name) = self.string() {
-            let mut names = smallvec![name.into()];
+            let mut names = SmallVec::from([name.into()]);
             while self.take(",") {
                 names.push(self.string().ok_or_else(|| self.expected("<string>"))?.into());
             }
@@ -313,7 +313,7 @@ impl Parser<'_> {
             }
             return Ok(Selector::Slice { start, end, step });
         }
-        let mut indexes = smallvec![start.ok_or_else(|| self.expected(EXPECTED_SELECTOR))?];
+        let mut indexes = SmallVec::from([start.ok_or_else(|| self.expected(EXPECTED_SELECTOR))?]);
         while self.take(",") {
             indexes.push(self.integer().ok_or_else(|| self.expected("'<number>'"))?);
         }

@@ -1,7 +1,7 @@
 //! Applies the segments of a path, one after the other, to a list of matches. Only filters recurse, so the stack depth
 //! depends on the nesting of the path and not on the document.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::types::json::{Budget, Container, Error, Value};
 
@@ -33,8 +33,8 @@ pub(super) struct Match<'a> {
 
 /// Parent links for reconstructing locations. For each value on the path to a match, they hold the index of its
 /// container's link, and its position in that container.
-type Links = SmallVec<[(usize, usize); 8]>;
-type Matches<'a> = SmallVec<[Match<'a>; 1]>;
+type Links = SmallVec<(usize, usize), 8>;
+type Matches<'a> = SmallVec<Match<'a>, 1>;
 
 /// The output of one segment.
 struct Selection<'a, 'l> {
@@ -65,7 +65,7 @@ impl<'a, 'b> Evaluator<'a, 'b> {
         segments: &'a [Segment],
         links: Option<&mut Links>,
     ) -> Result<Matches<'a>, Error> {
-        let mut selection = Selection { matches: smallvec![Match { value: start, link: START }], links };
+        let mut selection = Selection { matches: SmallVec::from([Match { value: start, link: START }]), links };
         for segment in segments {
             if selection.matches.is_empty() {
                 break;

@@ -91,7 +91,7 @@ fn send_blocks(
     end: ReplOffset,
     write: impl FnOnce(&mut [IoSlice<'_>]) -> io::Result<usize>,
 ) -> Option<(usize, io::Result<usize>)> {
-    let mut slices: SmallVec<[_; 8]> = log.in_memory(replica.cursor..end).take(BLOCKS_MAX).map(IoSlice::new).collect();
+    let mut slices: SmallVec<_, 8> = log.in_memory(replica.cursor..end).take(BLOCKS_MAX).map(IoSlice::new).collect();
     let offered = slices.iter().map(|slice| slice.len()).sum();
     if offered == 0 {
         return None;

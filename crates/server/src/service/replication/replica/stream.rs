@@ -326,7 +326,7 @@ fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
     let Some(db) = cx.clients.get_at(index).map(|client| client.db) else { return };
     let keyspace = &*cx.keyspace;
     let count = STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize);
-    let hashes: SmallVec<[_; STEP_COMMANDS]> =
+    let hashes: SmallVec<_, STEP_COMMANDS> =
         stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
     for hash in hashes {
         keyspace.prefetch_entry(db, hash);
