@@ -11,7 +11,7 @@ images:
     newTag: latest
 configMapGenerator:
   - name: russet
-    files: [russet.conf, create, ready]
+    files: [russet.conf]
 secretGenerator:
   - name: russet
     files: [password.conf]

@@ -5,7 +5,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Command;
 
 use crate::server::Server;
 use crate::{environment, server};
@@ -15,13 +15,6 @@ use crate::wait::wait_until;
 
 fn kubernetes(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "deploy/kubernetes", name].iter().collect()
-}
-
-/// Runs a script of the pods.
-fn run(script: &str, password_file: &str, port: u16, arguments: &[String]) -> Output {
-    let mut command = Command::new("bash");
-    command.env("PASSWORD_FILE", password_file).env("PORT", port.to_string());
-    command.arg(kubernetes(script)).args(arguments).output().expect("a shell")
 }
 
 fn python() -> Command {
@@ -574,28 +567,6 @@ fn check_schemas(files: &[PathBuf], resource_count: usize) {
     command.args(["-c", "import kubernetes_validate.__main__ as cli; raise SystemExit(cli.main())", "--strict"]);
     let said = stdout_of(command.args(files));
     assert_eq!(said.matches(" passed for resource ").count(), resource_count, "{said}");
-}
-
-#[test]
-fn six_new_nodes_become_a_cluster_once_and_are_ready() {
-    // The password file of the manifests, as an editor on Windows saves it.
-    let lines = ["requirepass secret", "masterauth secret", "cluster-bus-secret 0123456789abcdef"];
-    let password = private_dir("scripts").join("password.conf").display().to_string();
-    std::fs::write(&password, format!("\u{feff}{}\r\n", lines.join("\r\n"))).expect("a file");
-    let options = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--include", &password];
-    let options = [&options[..], &["--cluster-bus-require-auth", "yes"]].concat();
-    let nodes: Vec<Server> = (0..6).map(|_| Server::start(env!("CARGO_BIN_EXE_russet"), &options)).collect();
-    let addresses: Vec<String> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
-    for said in ["A cluster of 3 masters and 3 replicas.\n", "The nodes are a cluster already.\n"] {
-        let made = run("create", &password, 0, &addresses);
-        let errors = String::from_utf8_lossy(&made.stderr).into_owned();
-        assert_eq!(String::from_utf8_lossy(&made.stdout), said, "{errors}");
-    }
-    for node in &nodes {
-        wait_until(&format!("the node at port {} is ready", node.port()), || {
-            run("ready", &password, node.port(), &[]).status.success()
-        });
-    }
 }
 
 #[test]
