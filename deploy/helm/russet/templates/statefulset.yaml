@@ -26,7 +26,7 @@ spec:
             {{- /* The value is absent after `helm upgrade --reuse-values`. */}}
             {{- $window := ternary 300 .Values.failbackWindowSeconds (kindIs "invalid" .Values.failbackWindowSeconds) }}
             {{- if and (eq $mode "cluster") $window }}
-            # The image's entry point passes this to the server. An older image would refuse the directive itself.
+            # The image's entry point passes this to the server.
             - { name: RUSSET_CLUSTER_FAILBACK_WINDOW, value: {{ mul $window 1000 | quote }} }
             {{- end }}
             {{- if $hasZones }}
