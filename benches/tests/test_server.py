@@ -63,7 +63,8 @@ class ServerTest(unittest.TestCase):
             self.assertGreater(probes.cpu_seconds(server), before)
         self.assertGreater(min(latency.values()), 0)
 
-    def test_a_wrapper_prints_a_report(self):
-        command = [ROOT / "scripts/hits", RUSSET.path, "--policies=allkeys-lru", "--shapes=zipf", "--requests=500"]
+    def test_the_script_prints_a_report(self):
+        options = ["--policies=allkeys-lru", "--shapes=zipf", "--requests=500"]
+        command = [ROOT / "scripts/bench", "hits", RUSSET.path, *options]
         result = subprocess.run(command, capture_output=True, text=True, check=True)
         self.assertRegex(result.stdout, r"zipf: hits \(%\) \| ([1-9]\d\.\d) \(\1 to \1\) \|")
