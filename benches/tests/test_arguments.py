@@ -5,7 +5,7 @@ import unittest
 from russet_bench.__main__ import COMMANDS, parse_arguments
 
 DOCUMENTED = [
-    "--scale 0.5 --cases GET;SET --only speed --all --no-write --record --commit c --together --program p",
+    "--scale 0.5 --cases GET;SET --only speed --all --record --commit c --together --program p",
     "always --server a=p --server b=q --clients 5 --reads 9 --dir d --pin --preload l",
     "backup --binary p --megabytes 9",
     "caching --clients 9 --scale 0.5 --program p --redis r",

@@ -10,7 +10,7 @@ import fnmatch
 import os
 import subprocess
 import threading
-from argparse import SUPPRESS, ArgumentParser, Namespace
+from argparse import ArgumentParser, Namespace
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from ctypes.util import find_library
@@ -48,8 +48,6 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--all", action="store_true", help="include older versions of Redis")
     dragonfly.add_option(parser)
-    # Accepted for compatibility: only --record writes.
-    parser.add_argument("--no-write", action="store_true", help=SUPPRESS)
 
 
 def run(args: Namespace) -> None:
