@@ -24,7 +24,7 @@ jobs:
     # A build on a newer system needs a newer glibc than scripts/release allows.
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -51,7 +51,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - name: Build both images from one compilation
         run: |
           options=(--build-arg "RUSSET_COMMIT=$(git rev-parse HEAD)")

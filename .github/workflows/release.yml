@@ -21,7 +21,7 @@ jobs:
       image: rust:1.100-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: scripts/test
 
   build:
@@ -51,26 +51,28 @@ jobs:
       ARCHITECTURES: ${{ needs.build-arm.result == 'success' && 'X64 ARM64' || 'X64' }}
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - run: scripts/ci/publish collect
       - run: scripts/ci/publish push
         id: push
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-path: dist/*
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.repository }}
           subject-digest: ${{ steps.push.outputs.image }}
           push-to-registry: true
-      - uses: actions/attest-build-provenance@v3
+          create-storage-record: false
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.repository }}
           subject-digest: ${{ steps.push.outputs.drop-in-image }}
           push-to-registry: true
+          create-storage-record: false
       - run: scripts/ci/publish release
 
   site:
