@@ -369,3 +369,72 @@ fn a_replica_applies_what_it_held_for_lazy_freeing_before_a_promotion() {
     node.send("sentinel", b"REPLICAOF NO ONE\r\n");
     assert_eq!(node.ask("DBSIZE"), "(int) 32001");
 }
+
+#[test]
+fn a_replica_applies_its_held_stream_before_a_promotion_by_a_renamed_command() {
+    for promotion in ["promote NO ONE\r\n", "MULTI\r\npromote NO ONE\r\ncommit\r\n"] {
+        let mut node = fragmented_replica(&[]);
+        assert!(node.node.server.commands.rename(b"replicaof", b"promote"));
+        assert!(node.node.server.commands.rename(b"exec", b"commit"));
+        receive(&mut node, &(0..500).flat_map(|key| set(&format!("new:{key}"), 10)).collect::<Vec<u8>>());
+        assert_eq!(node.ask("DBSIZE"), "(int) 30000");
+        node.send("sentinel", promotion.as_bytes());
+        assert!(!node.node.server.is_replica());
+        assert_eq!(node.ask("DBSIZE"), "(int) 30500");
+    }
+}
+
+/// Leaves the process just below its limit, with nothing to evict.
+fn make_critical(node: &mut TestNode) {
+    node.host.resident_overhead.set(Some(1020 * MB - alloc::used_memory()));
+    node.ask("CONFIG SET maxmemory 1");
+    node.advance_ms(200);
+}
+
+#[test]
+fn a_critical_process_refuses_exactly_the_requests_that_add_memory() {
+    let mut node = node_with_free_memory(500, &[]);
+    make_critical(&mut node);
+    let now_s = node.node.server.now.unix().0 / 1000;
+    for (request, is_refused) in [
+        ("EXPIRE key 10", true),
+        ("EXPIRE key 0", false),
+        (&format!("EXPIREAT key {now_s}"), false),
+        (&format!("EXPIREAT key {}", now_s + 1), true),
+        ("GETEX key px 10", true),
+        ("GETEX key PXAT 1", false),
+        ("GETEX ex", false),
+        ("HEXPIRE key 10 FIELDS 1 field", true),
+        ("HEXPIRE key 0 FIELDS 1 field", false),
+        ("HPEXPIREAT key 5000 FIELDS 1 field", false),
+        ("HGETEX key EX 10 FIELDS 1 field", true),
+        ("HGETEX key FIELDS 1 field EX 10", true),
+        ("HGETEX key FIELDS 1 ex", false),
+        ("SPEXPIRE key 5001 MEMBERS 1 member", true),
+        ("XREADGROUP GROUP group consumer STREAMS key >", true),
+        ("XREADGROUP GROUP noack consumer STREAMS key >", true),
+        ("XREADGROUP GROUP group > STREAMS key 0", false),
+        ("XREADGROUP GROUP group consumer NOACK STREAMS key >", false),
+        ("XCLAIM key group consumer 0 1-1 FORCE", true),
+        ("XCLAIM key group force 0 1-1", false),
+        ("VSETATTR key element {}", true),
+        ("VSETATTR key element \"\"", false),
+        ("JSON.DEL key", false),
+    ] {
+        let reply = node.ask(request);
+        assert_eq!(reply.contains("OOM"), is_refused, "{request}: {reply}");
+    }
+}
+
+#[test]
+fn a_critical_process_refuses_a_transaction_that_was_queued_before_and_adds_memory() {
+    for (request, is_refused) in [("HEXPIRE key 10 FIELDS 1 field", true), ("HDEL key field", false)] {
+        let mut node = node_with_free_memory(500, &[]);
+        node.send("writer", format!("MULTI\r\n{request}\r\n").as_bytes());
+        while node.read("writer").is_some() {}
+        make_critical(&mut node);
+        node.send("writer", b"EXEC\r\n");
+        let reply = await_reply(&mut node, "writer");
+        assert_eq!(reply.contains("OOM"), is_refused, "{request}: {reply}");
+    }
+}

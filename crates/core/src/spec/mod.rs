@@ -4,10 +4,12 @@
 
 pub mod argument;
 pub mod key;
+mod properties;
 
 pub use argument::{ArgKind, Argument};
 pub use argument::{block, double, integer, key, oneof, pattern, string, token, unix_time};
 pub use key::{Begin, Find, KeyFlags, KeySpec};
+pub use properties::{Growth, GrowthOfRequest, Properties};
 
 use crate::base::bits::bits;
 
@@ -28,7 +30,6 @@ bits! {
         ASKING = 11, "asking";
         FAST = 12, "fast";
         NO_AUTH = 13, "no_auth";
-        MAY_REPLICATE = 14, "may_replicate";
         NO_MANDATORY_KEYS = 15, "no_mandatory_keys";
         NO_ASYNC_LOADING = 16, "no_async_loading";
         NO_MULTI = 17, "no_multi";
@@ -177,6 +178,10 @@ pub struct CommandInfo {
     pub summary: &'static str,
     /// The command's flags, as COMMAND INFO reports them.
     pub flags: Flags,
+    /// The special treatment that the command needs.
+    pub properties: Properties,
+    /// Needed by a write that can add memory although it lacks the flag `DENYOOM`.
+    pub growth: Option<GrowthOfRequest>,
     /// The ACL categories that are not implied by `flags`. `all_categories` returns the complete set.
     pub categories: Categories,
     /// The command's key specifications.
@@ -200,6 +205,8 @@ pub const INFO: CommandInfo = CommandInfo {
     complexity: "O(1)",
     summary: "",
     flags: Flags::NONE,
+    properties: Properties::NONE,
+    growth: None,
     categories: Categories::NONE,
     keys: &[],
     arguments: &[],
@@ -209,6 +216,12 @@ pub const INFO: CommandInfo = CommandInfo {
 };
 
 impl CommandInfo {
+    /// Whether the command has any of these properties.
+    #[inline]
+    pub const fn has(&self, properties: Properties) -> bool {
+        self.properties.has(properties)
+    }
+
     /// All ACL categories: the declared ones and those that follow from the flags.
     pub const fn all_categories(&self) -> Categories {
         if self.flags.has(Flags::MODULE) {

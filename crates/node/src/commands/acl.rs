@@ -367,6 +367,7 @@ const ACL_LOAD: Command = Command {
         complexity: "O(N), N the number of users",
         summary: "Reads the users from the ACL file.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::CHANGES_USERS,
         ..INFO
     },
     handler: Handler::Server(acl_load),
@@ -491,6 +492,7 @@ const ACL_SETUSER: Command = Command {
         complexity: "O(N), N the number of rules given",
         summary: "Creates or modifies a user by applying ACL rules.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::CHANGES_USERS,
         arguments: &[string("username"), string("rule").multiple().optional()],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..INFO

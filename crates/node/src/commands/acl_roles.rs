@@ -23,6 +23,7 @@ pub(super) const SETROLE: Command = Command {
     info: CommandInfo {
         name: "setrole",
         summary: "Creates or modifies a role by applying ACL rules.",
+        properties: Properties::CHANGES_USERS,
         arguments: &[string("rolename"), string("rule").multiple().optional()],
         ..CHANGING
     },

@@ -40,6 +40,7 @@ const PFCOUNT: Command = Command {
         complexity: "O(1) for one key, O(N) for several",
         summary: "Estimates the number of distinct elements in HyperLogLogs.",
         flags: Flags::READONLY,
+        properties: Properties::MAY_REPLICATE,
         categories: Categories::HYPERLOGLOG,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RW.or(KeyFlags::ACCESS))],
         arguments: &[key("key", 0).multiple()],

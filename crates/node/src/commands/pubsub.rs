@@ -27,6 +27,7 @@ const PSUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of patterns given",
         summary: "Subscribes to all channels whose names match patterns.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         arguments: &[pattern("pattern").multiple()],
         ..INFO
     },
@@ -45,6 +46,7 @@ pub(super) const PUBLISH: Command = Command {
         complexity: "O(N+M), N the number of receivers, M the number of patterns with subscribers",
         summary: "Sends a message to the subscribers of a channel.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::MAY_REPLICATE,
         arguments: &[string("channel"), string("message")],
         ..INFO
     },
@@ -212,6 +214,7 @@ const PUNSUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of patterns unsubscribed",
         summary: "Unsubscribes from the given patterns, or from all patterns.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         arguments: &[pattern("pattern").multiple().optional()],
         ..INFO
     },
@@ -230,6 +233,7 @@ const SPUBLISH: Command = Command {
         complexity: "O(N), N the number of receivers",
         summary: "Sends a message to the subscribers of a shard channel.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::MAY_REPLICATE,
         keys: &[KeySpec::first(KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel"), string("message")],
         ..INFO
@@ -249,6 +253,7 @@ const SSUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of shard channels given",
         summary: "Subscribes the connection to shard channels.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel").multiple()],
         ..INFO
@@ -268,6 +273,7 @@ const SUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of channels given",
         summary: "Subscribes the connection to channels.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         arguments: &[string("channel").multiple()],
         ..INFO
     },
@@ -286,6 +292,7 @@ const SUNSUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of shard channels unsubscribed",
         summary: "Unsubscribes from the given shard channels, or from all of them.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel").multiple().optional()],
         ..INFO
@@ -305,6 +312,7 @@ const UNSUBSCRIBE: Command = Command {
         complexity: "O(N), N the number of channels unsubscribed",
         summary: "Unsubscribes from the given channels, or from all of them.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
+        properties: Properties::ALLOW_SUBSCRIBED,
         arguments: &[string("channel").multiple().optional()],
         ..INFO
     },

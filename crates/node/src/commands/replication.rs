@@ -42,6 +42,7 @@ const REPLICAOF: Command = Command {
         complexity: "O(1)",
         summary: "Makes this server a replica, or promotes it to master.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::MAY_PROMOTE,
         arguments: TARGET,
         ..INFO
     },
@@ -110,6 +111,7 @@ const FAILOVER: Command = Command {
         complexity: "O(1)",
         summary: "Swaps roles with a replica in a graceful failover, without losing writes.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::MAY_PROMOTE,
         arguments: &[
             block("target", &[string("host"), integer("port"), token("force", "FORCE").optional()])
                 .token("TO")
@@ -226,6 +228,7 @@ const REPLCONF: Command = Command {
         complexity: "O(1)",
         summary: "Exchanges replication options and acknowledgements between a replica and its master.",
         flags: Flags::ADMIN.or(Flags::ALLOW_BUSY).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::ALLOW_REPLICATION_LINK,
         ..INFO
     },
     handler: Handler::Server(replconf),
@@ -394,6 +397,7 @@ const PSYNC: Command = Command {
         complexity: "O(1); a snapshot is written in the background",
         summary: "Starts replication on this connection, with a partial resync if possible.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
+        properties: Properties::ALLOW_REPLICATION_LINK,
         arguments: &[string("replicationid"), integer("offset")],
         ..INFO
     },
@@ -477,6 +481,7 @@ const SYNC: Command = Command {
         complexity: "O(1); a snapshot is written in the background",
         summary: "Starts replication on this connection with a full sync; predates PSYNC.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
+        properties: Properties::ALLOW_REPLICATION_LINK,
         ..INFO
     },
     handler: Handler::Server(sync),
@@ -521,6 +526,7 @@ pub(super) const ROLE: Command = Command {
         complexity: "O(1)",
         summary: "Reports the replication role and state of the server.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::SHOWS_ROLE,
         categories: Categories::ADMIN.or(Categories::DANGEROUS),
         ..INFO
     },

@@ -1,6 +1,7 @@
 //! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
 use crate::base::number;
+use crate::base::time::UnixMillis;
 use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue};
 use crate::replication::features::Feature;
@@ -67,6 +68,12 @@ impl TimeUnit {
         let units: [(&[u8], TimeUnit); 4] =
             [(b"EX", SECONDS), (b"PX", MILLISECONDS), (b"EXAT", SECONDS_AT), (b"PXAT", MILLISECONDS_AT)];
         units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
+    }
+
+    /// Whether `time` is a number that names a time after `now`. Any other deletes at once, or is an error.
+    pub(super) fn is_future(self, time: &[u8], now: UnixMillis) -> bool {
+        let present = if self.is_absolute { now.0 } else { 0 };
+        number::parse_i64(time).is_some_and(|time| time.saturating_mul(self.ms) > present)
     }
 }
 

@@ -27,6 +27,7 @@ const DISCARD: Command = Command {
         complexity: "O(N) where N is the number of queued commands",
         summary: "Drops the queued commands and ends the transaction.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED,
         categories: Categories::TRANSACTION,
         ..INFO
     },
@@ -52,6 +53,7 @@ const EXEC: Command = Command {
         complexity: "The sum of the queued commands' complexities",
         summary: "Runs the queued commands of a transaction atomically.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::SKIP_SLOWLOG).or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED,
         categories: Categories::TRANSACTION,
         ..INFO
     },
@@ -124,6 +126,7 @@ const MULTI: Command = Command {
         complexity: "O(1)",
         summary: "Begins a transaction.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED.or(Properties::SENT_BY_PROXY),
         categories: Categories::TRANSACTION,
         ..INFO
     },
@@ -149,6 +152,7 @@ const UNWATCH: Command = Command {
         complexity: "O(1)",
         summary: "Stops watching all keys.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::SENT_BY_PROXY,
         categories: Categories::TRANSACTION,
         ..INFO
     },
@@ -173,6 +177,7 @@ const WATCH: Command = Command {
         complexity: "O(1) for every key.",
         summary: "Watches keys, so that the next EXEC aborts if any of them changes.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED,
         categories: Categories::TRANSACTION,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RO)],
         arguments: &[key("key", 0).multiple()],

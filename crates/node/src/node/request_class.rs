@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::dispatch::find_command;
 use crate::resp::Parser;
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
-use crate::spec::{Flags, Group};
+use crate::spec::{Flags, Group, Properties};
 use crate::state::{ClientFlags, ClientIndex, CommandId, Server, permission};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +67,9 @@ pub(super) fn parse_first(
 /// permission to fail over the server.
 pub(super) fn is_sentinel(server: &Server, index: ClientIndex) -> bool {
     let Some(client) = server.clients.get_at(index).filter(|client| client.is_sentinel()) else { return false };
+    let may_fail_over = |user| permission::may_act_as_sentinel(server, user);
     !client.flags.has(ClientFlags::RESTRICTED)
-        || [&b"slaveof"[..], b"replicaof"].into_iter().any(|name| {
-            server.commands.lookup(name).is_some_and(|id| is_permitted(server, index, id, &[name, b"no", b"one"]))
-        })
+        || client.is_authenticated() && server.acl.user(&client.user).is_some_and(may_fail_over)
 }
 
 fn classify(server: &Server, id: CommandId) -> Class {
@@ -78,21 +77,20 @@ fn classify(server: &Server, id: CommandId) -> Class {
     let info = entry.info();
     let name = entry.full_name.as_str();
     match name {
-        "exec" | "publish" | "spublish" => Class::Write,
+        "exec" => Class::Write,
+        _ if info.flags.has(Flags::PUBSUB) && info.has(Properties::MAY_REPLICATE) => Class::Write,
         _ if info.flags.has(Flags::BLOCKING) && matches!(info.group, Group::List | Group::SortedSet) => {
             Class::BlockingPop
         }
-        "eval_ro" | "evalsha_ro" | "fcall_ro" => Class::ReadOnlyScript,
+        _ if info.flags.has(Flags::SCRIPT_RUNNER) && info.flags.has(Flags::READONLY) => Class::ReadOnlyScript,
         _ if info.flags.has(Flags::WRITE.or(Flags::SCRIPT_RUNNER)) => Class::Write,
         // Internal commands get no admin priority, because one connection carries all the searches of another shard.
         _ if name.starts_with('_') => Class::Other,
         _ if info.flags.has(Flags::ADMIN) => Class::Admin,
         _ if info.flags.has(Flags::READONLY) => Class::Read,
         "cache.get" | "time" => Class::Read,
-        "info" | "role" => Class::Monitoring,
-        "readonly" | "readwrite" | "asking" | "cluster|slots" | "cluster|shards" | "cluster|nodes" | "cluster|info"
-        | "cluster|myid" => Class::Handshake,
-        _ if info.group == Group::Connection => Class::Handshake,
+        _ if info.group == Group::Connection || info.has(Properties::CLUSTER_HANDSHAKE) => Class::Handshake,
+        _ if info.has(Properties::SHOWS_ROLE) => Class::Monitoring,
         _ if name == "command" || name.starts_with("command|") => Class::Read,
         _ => Class::Other,
     }

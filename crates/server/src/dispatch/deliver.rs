@@ -6,6 +6,7 @@ use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::pubsub::Kind;
 use crate::resp::spelling::UNLINK_MOVED;
+use crate::spec::Properties;
 use crate::state::client::blocking::Blocking;
 pub use crate::state::client::messages::{check_output_limit, note_output, note_output_at};
 use crate::state::client::messages::{publish, quoted, send};
@@ -79,11 +80,11 @@ pub(super) fn send_pending_invalidations(server: &mut Server, acting: Option<Cli
 pub(super) fn broadcast_before_acl_change(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let is_subscribed =
         || server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::TRACKING_BCAST));
-    let changes_permissions = match server.commands.entry(id).full_name.as_str() {
-        "acl|load" | "acl|setrole" | "acl|setuser" => true,
+    let entry = server.commands.entry(id);
+    let changes_permissions = match entry.full_name.as_str() {
         "auth" => is_subscribed(),
         "hello" => is_subscribed() && argv.iter().any(|arg| arg.eq_ignore_ascii_case(b"auth")),
-        _ => false,
+        _ => entry.info().has(Properties::CHANGES_USERS),
     };
     if !changes_permissions {
         return;

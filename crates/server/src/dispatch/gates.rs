@@ -9,8 +9,9 @@ use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::sentinel::HELLO_CHANNEL;
-use crate::spec::{CommandInfo, Flags};
+use crate::spec::{CommandInfo, Flags, Properties};
 use crate::state::client::tracking;
+use crate::state::table::CommandEntry;
 use crate::state::{
     Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, PauseCause, Server, permission,
 };
@@ -39,9 +40,6 @@ pub(super) enum Verdict {
     /// This node of the cluster does not serve the request.
     Redirect(redirect::Refusal),
 }
-
-/// Commands that execute immediately inside MULTI instead of being queued.
-pub(super) const NEVER_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
 
 /// Passes a request through all gates.
 #[inline]
@@ -106,7 +104,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     let in_multi = client.flags.has(ClientFlags::MULTI);
     let flags = client.flags;
     let needs_authentication = needs_authentication(client, info);
-    if client.flags.has(ClientFlags::REPLICA) && !matches!(info.name, "replconf" | "psync" | "sync") {
+    if client.flags.has(ClientFlags::REPLICA) && !info.has(Properties::ALLOW_REPLICATION_LINK) {
         return reject_replica(&mut server.clients, &mut server.actions, &server.commands, index, id);
     }
     if client.flags.has(ClientFlags::SLOT_SOURCE) {
@@ -119,7 +117,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
         }
         return Verdict::Import;
     }
-    if client.flags.has(ClientFlags::SLOT_TARGET) && !migration_gates::admits(&server.commands.entry(id).full_name) {
+    if client.flags.has(ClientFlags::SLOT_TARGET) && !info.has(Properties::ALLOW_MIGRATION_LINK) {
         return Verdict::Refuse(CommandError::err("Connections of other nodes only move slots"));
     }
     if let Some(error) =
@@ -160,7 +158,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     let Some(flags) = server.clients.get_at(index).map(|client| client.flags) else { return Verdict::Stop };
     let in_multi = flags.has(ClientFlags::MULTI);
     if server.is_recovering()
-        && (lacks_flag(server, index, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
+        && (lacks_flag(server, index, info, Flags::LOADING) || info.has(Properties::READS_REPLICATED_STATE))
     {
         return Verdict::Refuse(loading());
     }
@@ -197,10 +195,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
             let bytes = memory::request_bytes(server, index, argv, may_add_data);
             bytes.is_none_or(|bytes| memory::evict(server, bytes) == memory::Room::None)
         };
-        let is_denied = || {
-            is_of_kind(server, index, id, argv, Flags::DENYOOM) || growth::endangers_process(server, info.name, argv)
-        };
-        if server.memory.eviction.is_exhausted && is_denied() {
+        if server.memory.eviction.is_exhausted && adds_memory(server, index, id, argv) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }
     }
@@ -227,7 +222,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         return Verdict::Refuse(error);
     }
     let Some(client) = server.clients.at(index) else { return Verdict::Stop };
-    if let Some(error) = only_subscriptions(client, server.commands.entry(id).full_name.as_str()) {
+    if let Some(error) = only_subscriptions(client, server.commands.entry(id)) {
         return Verdict::Refuse(error);
     }
     if server.is_replica()
@@ -290,7 +285,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     if server.memory.delays_writers() && backpressure::delays_write(server, index, id, argv) {
         return Verdict::Postpone;
     }
-    if in_multi && !NEVER_QUEUED.contains(&server.commands.entry(id).full_name.as_str()) {
+    if in_multi && !info.has(Properties::NEVER_QUEUED) {
         return Verdict::Queue;
     }
     Verdict::Pass
@@ -466,6 +461,16 @@ fn is_of_kind(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]
     any_queued(server, index, |server, info, argv| script::admission_flags(&server.scripting, info, argv).has(kind))
 }
 
+/// Must a server whose memory is exhausted refuse the request? For EXEC: must it refuse any of the queued commands?
+fn adds_memory(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    let adds = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
+        script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
+            || growth::endangers_process(server, info, argv)
+    };
+    let info = server.commands.entry(id).info();
+    if info.name == "exec" { any_queued(server, index, adds) } else { adds(server, info, argv) }
+}
+
 /// Does the command lack `flag`? For EXEC: does any of the queued commands lack it?
 fn lacks_flag(server: &Server, index: ClientIndex, info: &CommandInfo, flag: Flags) -> bool {
     !info.flags.has(flag) || info.name == "exec" && any_queued(server, index, |_, queued, _| !queued.flags.has(flag))
@@ -514,22 +519,12 @@ pub fn is_busy(kind: Kind) -> CommandError {
 
 /// The error for a command that a RESP2 subscriber may not send, because it reads messages and not replies.
 #[inline]
-pub(super) fn only_subscriptions(client: &Client, name: &str) -> Option<CommandError> {
-    const ALLOWED: [&str; 9] = [
-        "subscribe",
-        "unsubscribe",
-        "psubscribe",
-        "punsubscribe",
-        "ssubscribe",
-        "sunsubscribe",
-        "ping",
-        "quit",
-        "reset",
-    ];
+pub(super) fn only_subscriptions(client: &Client, entry: &CommandEntry) -> Option<CommandError> {
     if client.proto == Proto::Resp3 || client.subscriptions.is_none() || !client.is_subscriber() {
         return None;
     }
-    (!ALLOWED.contains(&name)).then(|| {
+    let name = &entry.full_name;
+    (!entry.info().has(Properties::ALLOW_SUBSCRIBED)).then(|| {
         CommandError::err(format!(
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
              context"
@@ -574,7 +569,7 @@ fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
 /// Would this command show a change of role that is not settled yet?
 fn shows_pending_role(server: &Server, id: CommandId) -> bool {
     let is_pending = server.cluster.as_ref().is_some_and(|cluster| cluster.is_role_pending());
-    is_pending && matches!(&*server.commands.entry(id).full_name, "role" | "info" | "cluster|nodes")
+    is_pending && server.commands.entry(id).info().has(Properties::SHOWS_ROLE)
 }
 
 /// Can a command have effects that must be propagated? PUBLISH can, and so can PFCOUNT, which caches its result, though
@@ -583,7 +578,7 @@ pub(super) fn may_replicate(server: &Server, info: &CommandInfo, argv: &[&[u8]])
     if info.flags.has(Flags::SCRIPT_RUNNER) {
         return !info.flags.has(Flags::READONLY) && !script::only_reads(server, info.name, argv);
     }
-    info.flags.has(Flags::WRITE) || matches!(info.name, "publish" | "spublish" | "pfcount")
+    info.flags.has(Flags::WRITE) || info.has(Properties::MAY_REPLICATE)
 }
 
 /// Does `is_such` hold for any of the client's queued commands?

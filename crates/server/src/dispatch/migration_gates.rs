@@ -48,7 +48,7 @@ pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv
     let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     let db = server.clients.get_at(index).map(|client| client.db).unwrap_or_default();
     let writes_there = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
-        if !gates::may_replicate(server, info, argv) || matches!(info.name, "publish" | "spublish") {
+        if !gates::may_replicate(server, info, argv) || info.flags.has(Flags::PUBSUB) {
             return false;
         }
         let keys = info.find_keys(argv).unwrap_or_default();
@@ -107,10 +107,4 @@ pub(super) fn awaits_queries(search: &mut Search, commands: &CommandTable, id: C
         _ => false,
     };
     continues_migration && search.holds.postpones()
-}
-
-/// Whether a slot migration connection from another node may send this command. Such a connection has no ACL user, and
-/// may only migrate slots.
-pub(super) fn admits(full_name: &str) -> bool {
-    matches!(full_name, "cluster|syncslots" | "auth" | "ping" | "quit")
 }

@@ -6,7 +6,7 @@ use crate::acl::Acl;
 use crate::pubsub::Kind;
 use crate::resp::CommandError;
 use crate::scripting::Sha;
-use crate::spec::Flags;
+use crate::spec::{Flags, Properties};
 use crate::state::context::BigArg;
 use crate::state::proxy::{self, Call, Route, Submission, Until, View};
 use crate::state::table::CommandEntry;
@@ -28,7 +28,7 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     }
     let in_multi = client.flags.has(ClientFlags::MULTI);
     let name = entry.full_name.as_str();
-    if let Some(error) = gates::only_subscriptions(client, name) {
+    if let Some(error) = gates::only_subscriptions(client, entry) {
         return Verdict::Refuse(error);
     }
     let is_local = |id| matches!(server.commands.entry(id).route, Route::Local | Route::Anywhere);
@@ -45,7 +45,7 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
                 "'{name}' is not supported on the proxy port. Use the ordinary port of each node"
             )));
         }
-        _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => {
+        _ if in_multi && !entry.info().has(Properties::NEVER_QUEUED) => {
             // The transaction is queued on this node and reaches a master only at EXEC, so the master's memory limit
             // cannot protect this node.
             let bytes = client.multi.as_ref().map_or(0, |multi| multi.allocated);

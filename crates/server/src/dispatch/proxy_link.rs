@@ -6,7 +6,7 @@ use super::redirect::Refusal;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::Cluster;
 use crate::resp::{CommandError, Proto, Reply};
-use crate::spec::{Flags, Group};
+use crate::spec::{Flags, Group, Properties};
 use crate::state::proxy::{self, Condition, Proxy, REFUSAL_MARKER, Route};
 use crate::state::scripting::Running;
 use crate::state::table::CommandEntry;
@@ -15,7 +15,7 @@ use crate::state::{Client, ClientFlags, ClientIndex, CommandId, Server};
 /// Whether the proxy itself generates this command, which exempts it from ACL checks. If MULTI were denied, the
 /// commands after it would execute one by one. `_PROXY SCAN` does its own permission check for SCAN.
 pub(super) fn is_exempt_from_acl(entry: &CommandEntry) -> bool {
-    matches!(entry.full_name.as_str(), "multi" | "asking" | "unwatch") || entry.full_name.starts_with("_proxy|")
+    entry.info().has(Properties::SENT_BY_PROXY) || entry.full_name.starts_with("_proxy|")
 }
 
 /// Whether a request that got this verdict could succeed later, or on another node.

@@ -499,7 +499,7 @@ fn may_execute(
         running.slot = running.slot.or(slot);
     }
     let may_grow = running.request.flags.is_some_and(|flags| flags.has(ScriptFlags::ALLOW_OOM)) || running.has_written;
-    let is_denied = info.flags.has(Flags::DENYOOM) || super::growth::endangers_process(server, info.name, argv);
+    let is_denied = info.flags.has(Flags::DENYOOM) || super::growth::endangers_process(server, info, argv);
     if is_denied && running.is_out_of_memory && !may_grow {
         let text = "OOM command not allowed when used memory > 'maxmemory'.";
         return Err((Some(id), CommandError::coded(text)));

@@ -5,7 +5,7 @@
 //! the request is refused. In neither case has it been executed.
 
 use crate::resp::CommandError;
-use crate::spec::{Categories, CommandInfo, Flags};
+use crate::spec::{Categories, CommandInfo, Flags, Properties};
 use crate::state::slot_migration::MoveState;
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{ClientFlags, ClientIndex, CommandId, Server};
@@ -16,11 +16,6 @@ use super::gates::{self, Verdict};
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// A client's requests wait while this many bytes of its replies are held.
 const HELD_BYTES_MAX: usize = 1 << 20;
-
-/// Commands that depend on replicated state although their flags do not show it: they read function libraries, or tools
-/// use them to decide that a slot may change its owner.
-const UNFLAGGED: [&str; 5] =
-    ["function|list", "function|dump", "cluster|setslot", "cluster|getkeysinslot", "cluster|countkeysinslot"];
 
 /// Must this request wait?
 #[inline]
@@ -62,13 +57,8 @@ fn is_affected(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]
         "exec" => gates::any_queued(server, index, waits),
         _ if server.clients.get_at(index).is_none_or(|client| client.flags.has(ClientFlags::MULTI)) => false,
         "setslot" if record.is_some_and(|record| !record.transfers.is_empty()) => true,
-        _ => is_blocked && is_unflagged(server, id) || waits(server, info, argv),
+        _ => is_blocked && info.has(Properties::READS_REPLICATED_STATE) || waits(server, info, argv),
     }
-}
-
-/// Does this command depend on the data, although its flags do not say so?
-pub(super) fn is_unflagged(server: &Server, id: CommandId) -> bool {
-    UNFLAGGED.contains(&server.commands.entry(id).full_name.as_str())
 }
 
 /// The verdict on a request that must wait.

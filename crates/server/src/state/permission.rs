@@ -8,7 +8,7 @@ use crate::keyspace::DbIndex;
 use crate::pubsub::{Owner, Subscriptions};
 use crate::resp::CommandError;
 use crate::sentinel::HELLO_CHANNEL;
-use crate::spec::{Categories, Flags, KeyFlags};
+use crate::spec::{Categories, Flags, KeyFlags, Properties};
 
 use super::absent::ABSENT;
 use super::client::describe::describe;
@@ -108,7 +108,7 @@ pub fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], d
     let request = request_of(&server.commands, id, argv, db, server.config.databases);
     user.check(&request)?;
     // An empty listing would look like an empty database.
-    if lists_keys(&server.commands.entry(id).full_name) && !user.reads_some_key(db) {
+    if server.commands.entry(id).info().has(Properties::LISTS_KEYS) && !user.reads_some_key(db) {
         return Err(Denied::Key(0));
     }
     // Sentinels trust hello messages: a forged one makes them follow any master, and send it their password. They do
@@ -120,13 +120,8 @@ pub fn check_user(server: &Server, user: &User, id: CommandId, argv: &[&[u8]], d
     Ok(())
 }
 
-/// Whether the command lists the names of a database's keys. Its handler applies the user's `KeyFilter`.
-fn lists_keys(name: &str) -> bool {
-    matches!(name, "keys" | "randomkey" | "scan" | "bless|scan" | "clusterscan" | "cluster|getkeysinslot")
-}
-
 /// Whether the user may run a command that a sentinel needs here for a failover.
-fn may_act_as_sentinel(server: &Server, user: &User) -> bool {
+pub fn may_act_as_sentinel(server: &Server, user: &User) -> bool {
     let names: &[&str] = match server.sentinel {
         Some(_) => &["sentinel|is-master-down-by-addr"],
         None => &["replicaof", "slaveof"],
@@ -146,8 +141,7 @@ pub(crate) fn may_read_every_key(
     argv: &[&[u8]],
 ) -> bool {
     // Other commands name all their keys, and are spared a second check.
-    let has_unnamed_keys = matches!(table.entry(id).full_name.as_str(), "sort" | "sort_ro");
-    if !has_unnamed_keys {
+    if !table.entry(id).info().has(Properties::READS_UNNAMED_KEYS) {
         return user.reads_every_key();
     }
     let request = request_of(table, id, argv, i64::from(db.0), config.databases);

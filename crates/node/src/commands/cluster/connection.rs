@@ -14,6 +14,7 @@ pub(super) const ASKING: Command = Command {
         complexity: "O(1)",
         summary: "Allows the next command to access a slot that this node is importing.",
         flags: Flags::FAST,
+        properties: Properties::CLUSTER_HANDSHAKE.or(Properties::SENT_BY_PROXY),
         categories: Categories::CONNECTION,
         ..INFO
     },
@@ -36,6 +37,7 @@ pub(super) const READONLY: Command = Command {
         complexity: "O(1)",
         summary: "Lets this connection read from a replica.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         categories: Categories::CONNECTION,
         ..INFO
     },
@@ -58,6 +60,7 @@ pub(super) const READWRITE: Command = Command {
         complexity: "O(1)",
         summary: "Redirects this connection's reads to masters again.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         categories: Categories::CONNECTION,
         ..INFO
     },

@@ -110,6 +110,7 @@ pub(super) const CLUSTER_INFO: Command = Command {
         complexity: "O(N) where N is the number of nodes",
         summary: "Reports the state of the cluster.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         tips: &["nondeterministic_output"],
         ..INFO
     },
@@ -170,6 +171,7 @@ pub(super) const CLUSTER_MYID: Command = Command {
         complexity: "O(1)",
         summary: "Reports the ID of this node.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         ..INFO
     },
     handler: Handler::Server(myid),
@@ -209,6 +211,7 @@ pub(super) const CLUSTER_NODES: Command = Command {
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists the nodes known to this node.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::SHOWS_ROLE.or(Properties::CLUSTER_HANDSHAKE),
         tips: &["nondeterministic_output"],
         ..INFO
     },
@@ -278,6 +281,7 @@ pub(super) const CLUSTER_SHARDS: Command = Command {
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists the shards with their slots and nodes.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         tips: &["nondeterministic_output"],
         ..INFO
     },
@@ -392,6 +396,7 @@ pub(super) const CLUSTER_SLOTS: Command = Command {
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists slot ranges with the nodes that serve them.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::CLUSTER_HANDSHAKE,
         tips: &["nondeterministic_output"],
         deprecated: Some(("7.0.0", "`CLUSTER SHARDS`")),
         ..INFO

@@ -346,6 +346,7 @@ pub(super) const CLUSTER_SYNCSLOTS: Command = Command {
         complexity: "O(N) where N is the number of slots",
         summary: "Carries the internal protocol of atomic slot migration between nodes.",
         flags: FLAGS,
+        properties: Properties::ALLOW_MIGRATION_LINK,
         tips: &["nondeterministic_output"],
         // The arguments that Redis documents. Valkey's keywords are accepted too, but are not listed.
         arguments: &[oneof(

@@ -23,6 +23,7 @@ pub(super) const CLUSTERSCAN: Command = Command {
         complexity: "O(1) for each call, O(N) for a whole iteration",
         summary: "Scans the keys of the whole cluster incrementally with a cursor.",
         flags: Flags::READONLY,
+        properties: Properties::LISTS_KEYS,
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::NOT_KEY)],
         arguments: &[

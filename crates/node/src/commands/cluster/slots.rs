@@ -72,6 +72,7 @@ pub(super) const CLUSTER_COUNTKEYSINSLOT: Command = Command {
         complexity: "O(1)",
         summary: "Counts the keys in a slot.",
         flags: Flags::STALE,
+        properties: Properties::READS_REPLICATED_STATE,
         arguments: &[integer("slot")],
         ..INFO
     },
@@ -241,6 +242,7 @@ pub(super) const CLUSTER_GETKEYSINSLOT: Command = Command {
         complexity: "O(N) where N is the number of keys requested",
         summary: "Lists keys in a slot.",
         flags: Flags::STALE,
+        properties: Properties::LISTS_KEYS.or(Properties::READS_REPLICATED_STATE),
         arguments: &[integer("slot"), integer("count")],
         tips: &["nondeterministic_output"],
         ..INFO
@@ -299,6 +301,7 @@ pub(super) const CLUSTER_SETSLOT: Command = Command {
         complexity: "O(1)",
         summary: "Sets the migration state or the owner of a slot.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
+        properties: Properties::READS_REPLICATED_STATE,
         arguments: &[
             integer("slot"),
             oneof(

@@ -40,6 +40,7 @@ const AUTH: Command = Command {
             .or(Flags::NO_AUTH)
             .or(Flags::NOSCRIPT)
             .or(Flags::STALE),
+        properties: Properties::ALLOW_MIGRATION_LINK,
         categories: Categories::CONNECTION,
         arguments: &[string("username").optional().since("6.0.0"), string("password")],
         ..INFO
@@ -219,6 +220,7 @@ const PING: Command = Command {
         complexity: "O(1)",
         summary: "Replies with PONG or the given message, as a liveness check.",
         flags: Flags::FAST,
+        properties: Properties::ALLOW_SUBSCRIBED.or(Properties::ALLOW_MIGRATION_LINK),
         categories: Categories::CONNECTION,
         arguments: &[string("message").optional()],
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -265,6 +267,7 @@ const QUIT: Command = Command {
             .or(Flags::NO_AUTH)
             .or(Flags::NOSCRIPT)
             .or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED.or(Properties::ALLOW_SUBSCRIBED).or(Properties::ALLOW_MIGRATION_LINK),
         categories: Categories::CONNECTION,
         deprecated: Some(("7.2.0", "just closing the connection")),
         ..INFO
@@ -290,6 +293,7 @@ const RESET: Command = Command {
             .or(Flags::NO_AUTH)
             .or(Flags::NOSCRIPT)
             .or(Flags::STALE),
+        properties: Properties::NEVER_QUEUED.or(Properties::ALLOW_SUBSCRIBED),
         categories: Categories::CONNECTION,
         ..INFO
     },

@@ -97,6 +97,7 @@ const SCAN: Command = Command {
         arity: Arity::AtLeast(4),
         complexity: "O(1) for each call, O(N) for a whole iteration, N the number of keys",
         summary: "Iterates over the keys that are exempt from eviction.",
+        properties: Properties::LISTS_KEYS,
         arguments: &[integer("cursor"), FLAG, integer("count").token("COUNT").optional()],
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         ..SUBCOMMAND

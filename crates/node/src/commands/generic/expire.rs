@@ -1,6 +1,7 @@
 //! Commands that set and read key expiry times (TTLs).
 
 use crate::base::shown::shown;
+use crate::commands::subkey_expiry::{MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT};
 use crate::keyspace::{Freeing, Notify};
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -16,6 +17,7 @@ pub(super) const EXPIRE: Command = Command {
         complexity: "O(1)",
         summary: "Sets the time to live of a key in seconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::KeyTtl.only_if(SECONDS.is_future(argv[2], now))),
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -38,6 +40,7 @@ pub(super) const EXPIREAT: Command = Command {
         complexity: "O(1)",
         summary: "Sets the expiry of a key to a Unix time in seconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::KeyTtl.only_if(SECONDS_AT.is_future(argv[2], now))),
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -92,6 +95,7 @@ pub(super) const PEXPIRE: Command = Command {
         complexity: "O(1)",
         summary: "Sets the time to live of a key in milliseconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::KeyTtl.only_if(MILLISECONDS.is_future(argv[2], now))),
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -114,6 +118,7 @@ pub(super) const PEXPIREAT: Command = Command {
         complexity: "O(1)",
         summary: "Sets the expiry of a key to a Unix time in milliseconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::KeyTtl.only_if(MILLISECONDS_AT.is_future(argv[2], now))),
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[

@@ -25,6 +25,7 @@ pub(super) const KEYS: Command = Command {
         complexity: "O(N) where N is the number of keys in the database",
         summary: "Lists all keys that match a pattern.",
         flags: Flags::READONLY,
+        properties: Properties::LISTS_KEYS,
         categories: Categories::DANGEROUS.or(Categories::KEYSPACE),
         arguments: &[pattern("pattern")],
         tips: &["nondeterministic_output_order", "request_policy:all_shards"],
@@ -41,6 +42,7 @@ pub(super) const RANDOMKEY: Command = Command {
         complexity: "O(1)",
         summary: "Picks a key of the database at random.",
         flags: Flags::READONLY,
+        properties: Properties::LISTS_KEYS,
         categories: Categories::KEYSPACE,
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         ..INFO
@@ -56,6 +58,7 @@ pub(super) const SCAN: Command = Command {
         complexity: "O(1) for each call, O(N) for a whole iteration",
         summary: "Scans the keys of the database incrementally with a cursor.",
         flags: Flags::READONLY,
+        properties: Properties::LISTS_KEYS,
         categories: Categories::KEYSPACE,
         arguments: &[
             integer("cursor"),

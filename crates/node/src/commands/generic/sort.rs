@@ -33,6 +33,7 @@ pub(super) const SORT: Command = Command {
         complexity: "O(N+M*log(M)) where N is the number of elements and M the number returned",
         summary: "Sorts a list, set or sorted set, optionally storing the result.",
         flags: Flags::DENYOOM.or(Flags::MOVABLEKEYS).or(Flags::WRITE),
+        properties: Properties::READS_UNNAMED_KEYS,
         categories: Categories::DANGEROUS.or(Categories::LIST).or(Categories::SET).or(Categories::SORTEDSET),
         keys: &[
             KeySpec::first(KeyFlags::RO.or(KeyFlags::ACCESS)),
@@ -61,6 +62,7 @@ pub(super) const SORT_RO: Command = Command {
         complexity: "O(N+M*log(M)) where N is the number of elements and M the number returned",
         summary: "Sorts a list, a set or a sorted set.",
         flags: Flags::MOVABLEKEYS.or(Flags::READONLY),
+        properties: Properties::READS_UNNAMED_KEYS,
         categories: Categories::DANGEROUS.or(Categories::LIST).or(Categories::SET).or(Categories::SORTEDSET),
         keys: &[KeySpec::first(KeyFlags::RO.or(KeyFlags::ACCESS)), KeySpec::unknown(KeyFlags::RO.or(KeyFlags::ACCESS))],
         arguments: &[

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::base::number;
 use crate::base::shown::shown;
+use crate::base::time::UnixMillis;
 use crate::commands::subkey_expiry::{
     Condition, FIELD_EXPIRY, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
@@ -28,6 +29,7 @@ pub(super) const HEXPIRE: Command = Command {
         complexity: "O(N), N the number of fields given",
         summary: "Sets the time to live of hash fields in seconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::Value.only_if(SECONDS.is_future(argv[2], now))),
         categories: Categories::HASH,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -51,6 +53,7 @@ pub(super) const HPEXPIRE: Command = Command {
         complexity: "O(N), N the number of fields given",
         summary: "Sets the time to live of hash fields in milliseconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::Value.only_if(MILLISECONDS.is_future(argv[2], now))),
         categories: Categories::HASH,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -74,6 +77,7 @@ pub(super) const HEXPIREAT: Command = Command {
         complexity: "O(N), N the number of fields given",
         summary: "Sets the expiry of hash fields to a Unix time in seconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::Value.only_if(SECONDS_AT.is_future(argv[2], now))),
         categories: Categories::HASH,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -97,6 +101,7 @@ pub(super) const HPEXPIREAT: Command = Command {
         complexity: "O(N), N the number of fields given",
         summary: "Sets the expiry of hash fields to a Unix time in milliseconds.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, now| Growth::Value.only_if(MILLISECONDS_AT.is_future(argv[2], now))),
         categories: Categories::HASH,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -222,6 +227,7 @@ pub(super) const HGETEX: Command = Command {
         complexity: "O(N), N the number of fields given",
         summary: "Reads fields of a hash and changes when they expire.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(growth_of_hgetex),
         categories: Categories::HASH,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE))],
         arguments: &[
@@ -349,6 +355,12 @@ fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
     cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
     FIELDS.reply_persisted(cx)
+}
+
+fn growth_of_hgetex(argv: &[&[u8]], now: UnixMillis) -> Growth {
+    let argv = with_fields_last(argv, 1);
+    let sets_ttl = TimeUnit::of_option(argv[2]).is_some_and(|unit| unit.is_future(argv[3], now));
+    Growth::Value.only_if(sets_ttl)
 }
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {

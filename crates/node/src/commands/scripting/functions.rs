@@ -132,6 +132,7 @@ const FUNCTION_DUMP: Command = Command {
         complexity: "O(N) where N is the number of functions",
         summary: "Serializes all libraries.",
         flags: Flags::NOSCRIPT,
+        properties: Properties::READS_REPLICATED_STATE,
         ..SUBCOMMAND
     },
     handler: Handler::Server(dump),
@@ -224,6 +225,7 @@ const FUNCTION_LIST: Command = Command {
         complexity: "O(N) where N is the number of functions",
         summary: "Lists libraries with their functions.",
         flags: Flags::NOSCRIPT,
+        properties: Properties::READS_REPLICATED_STATE,
         arguments: &[
             string("library-name-pattern").token("LIBRARYNAME").optional(),
             token("withcode", "WITHCODE").optional(),

@@ -52,6 +52,7 @@ const INFO_COMMAND: Command = Command {
         complexity: "O(1)",
         summary: "Reports the state of the server, section by section.",
         flags: Flags::LOADING.or(Flags::STALE),
+        properties: Properties::SHOWS_ROLE,
         categories: Categories::DANGEROUS,
         arguments: &[string("section").multiple().optional()],
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],

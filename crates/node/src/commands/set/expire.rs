@@ -42,6 +42,7 @@ pub(super) const SEXPIRE: Command = Command {
     info: CommandInfo {
         name: "sexpire",
         summary: "Sets the time to live of set members in seconds.",
+        growth: Some(|argv, now| Growth::Value.only_if(SECONDS.is_future(argv[2], now))),
         arguments: &[key("key", 0), integer("seconds"), CONDITION, MEMBER_LIST],
         ..SETTER
     },
@@ -52,6 +53,7 @@ pub(super) const SPEXPIRE: Command = Command {
     info: CommandInfo {
         name: "spexpire",
         summary: "Sets the time to live of set members in milliseconds.",
+        growth: Some(|argv, now| Growth::Value.only_if(MILLISECONDS.is_future(argv[2], now))),
         arguments: &[key("key", 0), integer("milliseconds"), CONDITION, MEMBER_LIST],
         ..SETTER
     },
@@ -62,6 +64,7 @@ pub(super) const SEXPIREAT: Command = Command {
     info: CommandInfo {
         name: "sexpireat",
         summary: "Sets the expiry of set members to a Unix time in seconds.",
+        growth: Some(|argv, now| Growth::Value.only_if(SECONDS_AT.is_future(argv[2], now))),
         arguments: &[key("key", 0), unix_time("unix-time-seconds"), CONDITION, MEMBER_LIST],
         ..SETTER
     },
@@ -72,6 +75,7 @@ pub(super) const SPEXPIREAT: Command = Command {
     info: CommandInfo {
         name: "spexpireat",
         summary: "Sets the expiry of set members to a Unix time in milliseconds.",
+        growth: Some(|argv, now| Growth::Value.only_if(MILLISECONDS_AT.is_future(argv[2], now))),
         arguments: &[key("key", 0), unix_time("unix-time-milliseconds"), CONDITION, MEMBER_LIST],
         ..SETTER
     },

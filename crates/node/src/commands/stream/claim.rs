@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
+use crate::base::time::UnixMillis;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -51,6 +52,7 @@ pub(super) const XCLAIM: Command = Command {
         complexity: "O(N log M) where N is the number of IDs and M the number of pending entries",
         summary: "Transfers pending entries to another consumer.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(growth_of_xclaim),
         categories: Categories::STREAM,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
@@ -187,6 +189,11 @@ impl ClaimOptions {
         options.time = options.time.filter(|time| (0..=now).contains(time));
         Ok(options)
     }
+}
+
+/// Only `FORCE` creates pending entries.
+fn growth_of_xclaim(argv: &[&[u8]], now: UnixMillis) -> Growth {
+    Growth::Value.only_if(ClaimOptions::parse(argv, now.0).is_ok_and(|options| options.force))
 }
 
 fn min_idle(arg: &[u8], command: &str) -> Result<i64, CommandError> {

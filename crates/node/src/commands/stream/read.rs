@@ -49,6 +49,7 @@ pub(super) const XREADGROUP: Command = Command {
         complexity: "O(M log N) where M is the number of entries read and N the number of pending entries",
         summary: "Reads entries from streams for a consumer of a group, optionally blocking until some arrive.",
         flags: Flags::BLOCKING.or(Flags::MOVABLEKEYS).or(Flags::WRITE),
+        growth: Some(growth_of_xreadgroup),
         categories: Categories::STREAM,
         keys: &[streams_after(4)],
         arguments: &[
@@ -173,6 +174,12 @@ impl<'a> ReadOptions<'a> {
         }
         Ok(options)
     }
+}
+
+/// New entries become pending, unless the request has `NOACK`.
+fn growth_of_xreadgroup(argv: &[&[u8]], now: UnixMillis) -> Growth {
+    let Ok(options) = ReadOptions::parse(argv, "xreadgroup", now) else { return Growth::None };
+    Growth::Value.only_if(!options.noack && options.ids.contains(&&b">"[..]))
 }
 
 /// Where reading of a stream begins.

@@ -1,6 +1,7 @@
 //! Commands that set or remove whole strings: SET with its options and older forms, and the multi-key and conditional
 //! variants.
 
+use crate::base::time::UnixMillis;
 use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -85,6 +86,7 @@ pub(super) const GETEX: Command = Command {
         complexity: "O(1)",
         summary: "Reads a string and sets or removes its expiry.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(growth_of_getex),
         categories: Categories::STRING,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE))],
         arguments: &[
@@ -518,6 +520,14 @@ fn getdel(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.notify(Notify::GENERIC, "del", key);
     cx.propagate_as(&[b"DEL", key]);
     Ok(Outcome::Done)
+}
+
+fn growth_of_getex(argv: &[&[u8]], now: UnixMillis) -> Growth {
+    // If the option is repeated, the last one takes effect.
+    let mut args = Args::new(argv, 2);
+    let expiration = std::iter::from_fn(|| Expiration::take(&mut args)).last();
+    let at = expiration.and_then(|expiration| expiration.at(now, "getex").ok());
+    Growth::KeyTtl.only_if(at.is_some_and(|at| at > now.0))
 }
 
 fn getex(cx: &mut DataContext<'_>) -> CommandResult {

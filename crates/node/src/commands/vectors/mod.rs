@@ -173,6 +173,7 @@ const VSETATTR: Command = Command {
         arity: Arity::Exactly(4),
         summary: "Replaces or removes the JSON attributes of an element.",
         flags: Flags::MODULE.or(Flags::WRITE).or(Flags::FAST),
+        growth: Some(|argv, _| Growth::Value.only_if(!argv[3].is_empty())),
         arguments: &[key("key", 0), string("element"), string("json")],
         ..MODULE
     },

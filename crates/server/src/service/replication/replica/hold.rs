@@ -2,6 +2,7 @@
 //! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
 use crate::base::account::Account;
+use crate::spec::Properties;
 use crate::state::replication_state::StreamHold;
 use crate::state::{ClientIndex, Server};
 
@@ -48,14 +49,14 @@ pub(super) fn may_have_held(server: &Server) -> bool {
 
 /// May a client's next request, with the command `name`, promote this replica?
 pub(super) fn may_promote(server: &Server, index: ClientIndex, name: &[u8]) -> bool {
-    const PROMOTING: [&[u8]; 3] = [b"replicaof", b"slaveof", b"failover"];
-    let is_promoting = |name: &[u8]| PROMOTING.iter().any(|other| name.eq_ignore_ascii_case(other));
     let Some(client) = server.clients.get_at(index).filter(|client| client.is_authenticated()) else { return false };
+    let Some(id) = server.commands.lookup(name) else { return false };
+    let is_promoting = |id| server.commands.entry(id).info().has(Properties::MAY_PROMOTE);
     match &client.multi {
         Some(multi) => {
-            name.eq_ignore_ascii_case(b"exec") && multi.queue.iter().any(|queued| is_promoting(&queued.argv[0]))
+            server.commands.entry(id).full_name == "exec" && multi.queue.iter().any(|queued| is_promoting(queued.id))
         }
-        None => is_promoting(name),
+        None => is_promoting(id),
     }
 }
 
