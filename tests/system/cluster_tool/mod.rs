@@ -17,7 +17,6 @@ mod inspect;
 mod kms_relay;
 mod local;
 mod migrate;
-mod older_targets;
 mod pinned;
 mod pod;
 mod relay;

@@ -12,7 +12,6 @@ pub(super) use super::balance::Scope;
 use super::balance::balance;
 use super::lost_shard;
 use crate::admin::address::Address;
-use crate::admin::capacity::size_class_excess_max;
 use crate::admin::check::pinning_conflict;
 use crate::admin::connection::FrameExt;
 use crate::admin::migration::{Dialect, Migration};
@@ -154,7 +153,7 @@ pub(super) async fn plan<'a>(
         let expansion = if target.compresses_values() { 0 } else { source.info.number("compression_saved_bytes") };
         let moved_bytes =
             keys * ((source.info.number("used_memory_dataset") + expansion) / source.info.key_count().max(1));
-        *expected += moved_bytes + size_class_excess_max(moved_bytes, &source.info, &target.info);
+        *expected += moved_bytes;
         if !options.allow_eviction {
             require_memory(target, *expected)?;
         }

@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 
 use super::layout::version;
 use super::{Arguments, Findings};
-use crate::admin::capacity::{Capacity, size_class_excess};
+use crate::admin::capacity::Capacity;
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
 
@@ -25,8 +25,7 @@ pub(super) fn needed(source: &Node, target: &Node) -> u64 {
     let overhead = ["used_memory_startup", "mem_replication_backlog", "mem_clients_normal"];
     let saved = if target.compresses_values() { 0 } else { info.number("compression_saved_bytes") };
     let total_bytes = used(info).saturating_add(saved);
-    let data_bytes = overhead.iter().fold(total_bytes, |bytes, field| bytes.saturating_sub(info.number(field)));
-    data_bytes.saturating_add(size_class_excess(data_bytes, info, &target.info))
+    overhead.iter().fold(total_bytes, |bytes, field| bytes.saturating_sub(info.number(field)))
 }
 
 /// The amount of data that can fit within the process's memory limit. A migration leaves its source intact, so it is

@@ -7,7 +7,7 @@ use super::keys::{Database, shared};
 use super::layout::version;
 use super::stream;
 use crate::admin::Result;
-use crate::admin::capacity::{COARSE_CLASSES, FINE_CLASSES, has_fine_size_classes, size_class, size_class_excess_max};
+use crate::admin::capacity::size_class;
 use crate::admin::client::Fields;
 use crate::admin::connection::{Frame, FrameExt};
 
@@ -165,22 +165,20 @@ pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, 
 
 impl Value {
     /// The memory that the key takes on `target`, rather overestimated.
-    pub(super) fn memory(&self, source: &Database<'_>, target: &Database<'_>) -> u64 {
-        self.memory_between(&source.node_of(&self.key).info, &target.node_of(&self.key).info)
+    pub(super) fn memory(&self, target: &Database<'_>) -> u64 {
+        self.memory_on(&target.node_of(&self.key).info)
     }
 
-    fn memory_between(&self, source: &Fields, target: &Fields) -> u64 {
+    fn memory_on(&self, target: &Fields) -> u64 {
         /// A key's header, and its share of the key table and of the expiry index.
         const HEADER_BYTES: u64 = 16;
         const INDEX_BYTES: u64 = 24;
         /// The header of a string that is not stored together with its key, because it is long or written in pieces.
         const BUFFER_HEADER_BYTES: u64 = 80;
         if self.usage > 0 {
-            let excess_bytes = size_class_excess_max(self.usage, source, target);
-            return self.usage.saturating_add(excess_bytes + INDEX_BYTES);
+            return self.usage.saturating_add(INDEX_BYTES);
         }
-        let classes_per_doubling = if has_fine_size_classes(target) { FINE_CLASSES } else { COARSE_CLASSES };
-        let allocation = |bytes: u64| size_class(bytes, classes_per_doubling);
+        let allocation = |bytes: u64| size_class(bytes, target);
         let key = self.key.len() as u64 + HEADER_BYTES;
         let length = self.length.min(u64::MAX / 8);
         let separate = allocation(key + HEADER_BYTES) + allocation(length);
@@ -286,13 +284,12 @@ mod tests {
 
     #[test]
     fn the_memory_of_a_key_follows_the_size_classes_of_its_target() {
-        let fine = info(&["russet_version", "allocator_size_classes"]);
-        let coarse = info(&["russet_version"]);
+        let russet = info(&["redis_version", "russet_version"]);
+        let redis = info(&["redis_version"]);
         let string = Value { key: "key".into(), kind: "string".into(), length: 1030, bytes: 1030, usage: 0 };
-        assert_eq!(string.memory_between(&coarse, &fine), 1152 + 24);
-        assert_eq!(string.memory_between(&fine, &coarse), 1280 + 24);
+        assert_eq!(string.memory_on(&russet), 1152 + 24);
+        assert_eq!(string.memory_on(&redis), 1280 + 24);
         let hash = Value { kind: "hash".into(), usage: 9000, ..string };
-        assert_eq!(hash.memory_between(&coarse, &coarse), 9000 + 24);
-        assert_eq!(hash.memory_between(&fine, &coarse), 10_000 + 24);
+        assert_eq!(hash.memory_on(&redis), 9000 + 24);
     }
 }

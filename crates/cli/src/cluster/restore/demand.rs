@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::coarse_classes::{self, Excess};
 use super::target::{Layout, Policy};
-use crate::admin::capacity::coarse_excess_max;
 use crate::base::crc::crc64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::search::Budget;
@@ -50,12 +48,10 @@ const SAMPLE_BYTES_MIN: u64 = 512 << 10;
 pub(super) struct Demand {
     /// With all keys.
     pub(super) all_bytes: u64,
-    /// The part of `all_bytes` that is only an upper bound of the growth of collections in coarse size classes.
-    pub(super) uncertain_bytes: u64,
     /// With only the keys that the master cannot evict.
     pub(super) unevictable_bytes: u64,
-    /// The part of `unevictable_bytes` that is extrapolated from samples of indexes, or to coarse size classes. It can be
-    /// several times too high, because later documents add fewer new words and tags.
+    /// The part of `unevictable_bytes` that is extrapolated from samples of indexes. It can be several times too high,
+    /// because later documents add fewer new words and tags.
     pub(super) extrapolated_bytes: u64,
     /// The part of `all_bytes` that belongs to single keys, without shared tables and indexes.
     pub(super) key_bytes: u64,
@@ -80,8 +76,6 @@ pub(super) struct Meter {
 struct Usage {
     is_cluster: bool,
     key_bytes: u64,
-    /// The part of `key_bytes` that is only an upper bound.
-    uncertain_bytes: u64,
     table_bytes: u64,
     /// The highest sum of a request and the data before it. A master admits a request only if that sum fits.
     peak_bytes: u64,
@@ -149,24 +143,14 @@ impl Meter {
         if let Some(usage) = &mut unevictable {
             usage.add_to_tables(db, slot, entry.read());
         }
-        let excess = match self.policy.has_coarse_size_classes {
-            true => coarse_classes::excess_of(entry.read()),
-            false => Excess::Exactly(0),
-        };
         let ((), balance) = alloc::measure(|| drop(entry));
         let allocated_bytes = balance.unsigned_abs();
-        let (certain_bytes, uncertain_bytes) = match excess {
-            Excess::Exactly(bytes) => (allocated_bytes + bytes, 0),
-            Excess::Unknown => (allocated_bytes, coarse_excess_max(allocated_bytes)),
-        };
         let keeps_history = matches!(self.policy.name.as_str(), "allkeys-adaptive" | "allkeys-s3fifo");
         let history_bytes = if keeps_history { HISTORY_BYTES_PER_KEY } else { 0 };
-        let bytes = certain_bytes + uncertain_bytes + TABLE_BYTES_PER_KEY + history_bytes;
+        let bytes = allocated_bytes + TABLE_BYTES_PER_KEY + history_bytes;
         self.all.key_bytes += bytes;
-        self.all.uncertain_bytes += uncertain_bytes;
         if let Some(usage) = unevictable {
             usage.key_bytes += bytes;
-            usage.uncertain_bytes += uncertain_bytes;
         }
     }
 
@@ -175,12 +159,11 @@ impl Meter {
         let unevictable = self.unevictable.as_ref().unwrap_or(&self.all);
         // Evicting a database's keys does not free its array of slots.
         let evictable_databases = (self.all.slots_by_db.len() - unevictable.slots_by_db.len()) as u64;
-        let index_bytes: u64 = unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum();
+        let extrapolated_bytes = unevictable.indexes.iter().map(IndexSample::extrapolated_bytes).sum();
         Demand {
             all_bytes: needed(&self.all),
-            uncertain_bytes: self.all.uncertain_bytes,
             unevictable_bytes: needed(unevictable) + evictable_databases * BYTES_PER_DATABASE,
-            extrapolated_bytes: index_bytes + unevictable.uncertain_bytes,
+            extrapolated_bytes,
             key_bytes: self.all.key_bytes,
         }
     }

@@ -37,8 +37,6 @@ pub(super) struct Forecast<'a> {
     capacity: Capacity,
     /// To evict nothing. Keys that will be overwritten count twice.
     all_bytes: u64,
-    /// `Demand::uncertain_bytes`.
-    uncertain_bytes: u64,
     /// To complete the restore on an empty master that evicts whatever it can.
     unevictable_bytes: u64,
     /// `unevictable_bytes` without its extrapolated part.
@@ -67,17 +65,7 @@ impl<'a> Forecast<'a> {
         let unevictable_bytes = needed(empty_bytes, demand.unevictable_bytes);
         let measured_bytes = needed(empty_bytes, demand.unevictable_bytes - demand.extrapolated_bytes);
         let capacity = Capacity::of(info);
-        let uncertain_bytes = demand.uncertain_bytes;
-        Forecast {
-            master,
-            capacity,
-            all_bytes,
-            uncertain_bytes,
-            unevictable_bytes,
-            measured_bytes,
-            existing,
-            keeps_keys,
-        }
+        Forecast { master, capacity, all_bytes, unevictable_bytes, measured_bytes, existing, keeps_keys }
     }
 
     /// Fails if even eviction cannot make the restore fit. A restore that may fit is refused only if it deletes keys.
@@ -94,7 +82,8 @@ impl<'a> Forecast<'a> {
             remedy += &format!("; all keys need {}", HumanBytes(self.all_bytes));
         }
         if may_fit {
-            remedy += "; the search indexes or collections may be smaller than predicted, so --allow-eviction tries it on a target without keys";
+            remedy += "; the search indexes may be smaller than predicted, so --allow-eviction tries it on a target \
+                       without keys";
         }
         bail!(
             "{} would need about {} for data that it cannot evict under {}, but {}; {remedy}",
@@ -105,11 +94,9 @@ impl<'a> Forecast<'a> {
         )
     }
 
-    /// Fails if the restore would evict keys. One that may fit is refused only if the target has keys to lose.
+    /// Fails if the restore would evict keys.
     pub(super) fn require_no_eviction(&self) -> Result<()> {
-        let has_keys_to_lose = self.keeps_keys || self.existing == ExistingKeys::Flushed;
-        let needed_bytes = if has_keys_to_lose { self.all_bytes } else { self.all_bytes - self.uncertain_bytes };
-        if needed_bytes > self.capacity.maxmemory || (needed_bytes > self.capacity.bytes() && !self.keeps_keys) {
+        if self.all_bytes > self.capacity.maxmemory || (self.all_bytes > self.capacity.bytes() && !self.keeps_keys) {
             bail!("{}; {}, or pass --allow-eviction", self.describe_excess(), self.remedy(self.all_bytes));
         }
         Ok(())
@@ -120,8 +107,6 @@ impl<'a> Forecast<'a> {
             "unless enough keys are overwritten, it will evict keys, or stop the restore with OOM"
         } else if self.unevictable_bytes > self.capacity.bytes() {
             "unless that prediction is too high, it will stop the restore with OOM"
-        } else if self.all_bytes - self.uncertain_bytes <= self.capacity.bytes() {
-            "unless that prediction is too high, it will evict keys"
         } else {
             "it will evict keys"
         };

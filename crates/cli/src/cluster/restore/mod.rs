@@ -1,7 +1,6 @@
 //! `russet cluster restore`: verifies the files and the cluster, then writes every key with RESTORE. Deliberately absent:
 //! following redirections. After a failover, acknowledged keys may be missing, so the restore fails and must be repeated.
 
-mod coarse_classes;
 mod commands;
 mod demand;
 mod files;

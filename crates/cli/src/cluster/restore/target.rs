@@ -5,7 +5,6 @@ use futures_util::future::{try_join, try_join_all};
 use super::MARKER;
 use super::indexes::{self, ExistingIndex};
 use crate::admin::address::Address;
-use crate::admin::capacity::has_coarse_size_classes;
 use crate::admin::client::Fields;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
@@ -45,12 +44,11 @@ pub(super) struct Layout {
     pub(super) indexes: Vec<ExistingIndex>,
 }
 
-/// Which keys a master can evict, and how it rounds their sizes.
+/// Which keys a master can evict.
 #[derive(Clone, PartialEq)]
 pub(super) struct Policy {
     pub(super) name: String,
     pub(super) exempt_databases: Vec<u16>,
-    pub(super) has_coarse_size_classes: bool,
 }
 
 impl Target {
@@ -145,11 +143,7 @@ impl Policy {
         let is_importing = config.text("import-mode") == "yes";
         let name = if is_importing { "noeviction" } else { master.info.text("maxmemory_policy") };
         let exempt = config.text("maxmemory-exempt-databases").split(' ').filter_map(|db| db.parse().ok());
-        Policy {
-            name: name.to_owned(),
-            exempt_databases: exempt.collect(),
-            has_coarse_size_classes: has_coarse_size_classes(&master.info),
-        }
+        Policy { name: name.to_owned(), exempt_databases: exempt.collect() }
     }
 }
 

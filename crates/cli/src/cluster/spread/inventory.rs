@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 
 use crate::admin::Result;
-use crate::admin::capacity::{Capacity, size_class_excess};
+use crate::admin::capacity::Capacity;
 use crate::admin::client::Client;
 use crate::admin::placement::Server;
 use crate::admin::settings::Settings;
@@ -77,21 +77,12 @@ impl<'a> Inventory<'a> {
 fn memory_shortage(master: &Node, replica: &Node) -> Option<String> {
     let capacity = Capacity::of(&replica.info);
     let saved_bytes = if replica.compresses_values() { 0 } else { master.info.number("compression_saved_bytes") };
-    let rounded_bytes = size_class_excess(master.info.data_memory(), &master.info, &replica.info);
-    let added_bytes = saved_bytes.saturating_add(rounded_bytes);
     let needed = match replica.member.replicates(&master.member) {
         true => replica.info.data_memory(),
-        false => master.info.data_memory().saturating_add(added_bytes),
+        false => master.info.data_memory().saturating_add(saved_bytes),
     };
-    if rounded_bytes > 0 && needed > capacity.maxmemory {
-        let [maxmemory, needed] = [capacity.maxmemory, needed].map(HumanBytes);
-        return Some(format!(
-            "its maxmemory is {maxmemory}, and the data of {} need {needed} in its release",
-            master.address
-        ));
-    }
     // A master that is full can exceed the estimate. A replica of the same size is no worse than that master.
-    let is_as_large = added_bytes == 0 && capacity.at_best().process_bytes >= Capacity::of(&master.info).process_bytes;
+    let is_as_large = saved_bytes == 0 && capacity.at_best().process_bytes >= Capacity::of(&master.info).process_bytes;
     if is_as_large || needed <= capacity.process_bytes {
         return None;
     }
@@ -105,8 +96,7 @@ fn memory_shortage(master: &Node, replica: &Node) -> Option<String> {
 
 /// Why `replica` might be unable to load the data of `master`, which it does not follow yet.
 fn sync_obstacle(master: &Node, replica: &Node) -> Option<String> {
-    let data_bytes = master.info.data_memory();
-    let mut needed = data_bytes.saturating_add(size_class_excess(data_bytes, &master.info, &replica.info));
+    let mut needed = master.info.data_memory();
     let mut available = match replica.info.number("total_system_memory") {
         0 => u64::MAX,
         bytes => bytes,

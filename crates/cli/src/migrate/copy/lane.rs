@@ -172,7 +172,7 @@ impl<'a> Lane<'a> {
         let mut written = Vec::with_capacity(values.len());
         for value in values.iter().filter(|value| value.kind != "none") {
             let bytes = &mut needed[self.target.owner(&value.key)];
-            *bytes = bytes.saturating_add(value.memory(&self.source, &self.target));
+            *bytes = bytes.saturating_add(value.memory(&self.target));
         }
         concurrently(needed.into_iter().enumerate().map(|(master, bytes)| self.headroom.reserve(master, bytes)))
             .await?;

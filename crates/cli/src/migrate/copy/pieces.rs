@@ -29,7 +29,7 @@ pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
     let mut offset = 0;
     if value.kind == "string" && value.length > 0 {
         // Allocate the whole string at once. One that grows keeps spare capacity of up to its own size.
-        let bytes = value.memory(&lane.source, &lane.target);
+        let bytes = value.memory(&lane.target);
         lane.headroom.reserve(lane.target.owner(temporary), bytes).await?;
         lane.target.call("SETRANGE", temporary, &[(value.length - 1).to_string().as_bytes(), b"\0"]).await?;
     }

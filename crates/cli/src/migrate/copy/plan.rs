@@ -374,7 +374,7 @@ async fn measure_source(job: &Job<'_>, masters: &Masters, checks_rules: bool) ->
                     series.push(value.key.clone());
                 }
                 let bytes = &mut needed[target.owner(&value.key)];
-                *bytes = bytes.saturating_add(value.memory(&source, &target));
+                *bytes = bytes.saturating_add(value.memory(&target));
                 types.entry(value.kind).or_insert_with(|| describe(from, &value.key));
             }
             for key in &series {
