@@ -62,7 +62,6 @@ impl Plan {
             Request::TagValues(_) => Work::TagValues(tag_values::Merger::new(outcomes.tag_values)),
             Request::Spelling(request) => Work::Spelling(spelling::Merger::new(request, outcomes.spellings).into()),
             Request::Info(extension) => outcomes.into_info(definition, extension),
-            Request::Summary => outcomes.into_info(definition, Arc::default()),
         };
         Ok(Merger { work, profiles, has_begun_reply: false })
     }
@@ -77,10 +76,6 @@ impl Outcomes {
             (Request::TagValues(_), Outcome::TagValues(partial)) => self.tag_values.push(partial),
             (Request::Spelling(_), Outcome::Spelling(partial)) => self.spellings.push(partial),
             (Request::Info(_), Outcome::Info { summary, all_cursors }) => self.add_summary(all_cursors, summary),
-            // This shard has not reported its cursors on other indexes, so only those on this index are counted.
-            (Request::Info(_) | Request::Summary, Outcome::Summary(summary)) => {
-                self.add_summary(summary.cursors, summary)
-            }
             _ => return Err(unexpected_result()),
         }
         Ok(())

@@ -32,7 +32,7 @@ const AGGREGATE: &str = "ft.aggregate";
 const HYBRID: &str = "ft.hybrid";
 const PROFILE: &str = "ft.profile";
 const SPELLCHECK: &str = "ft.spellcheck";
-/// Asks a shard for `Outcome::Info`. A shard of an older release ignores it, and sends only its `Summary`.
+/// The argument of FT.INFO between nodes. A shard of release 0.9.0 sends `Outcome::Info` only if it is present.
 const ALL_CURSORS: &[u8] = b"ALLCURSORS";
 
 /// A parsed request.
@@ -50,8 +50,6 @@ enum Request {
     TagValues(FieldId),
     Spelling(Rc<spelling::Request>),
     Info(Arc<Extension>),
-    /// FT.INFO without `ALL_CURSORS`, as a node of release 0.3.0 sends it.
-    Summary,
 }
 
 /// The result of one shard.
@@ -72,7 +70,6 @@ enum Outcome {
         /// The number of the shard's open cursors on all indexes. The summary counts only those on its own index.
         all_cursors: u64,
     },
-    Summary(Summary),
 }
 
 /// What FT.PROFILE measures on a shard. It travels between nodes, so no field may be added.
@@ -83,8 +80,8 @@ struct Profile {
     matches: u64,
 }
 
-/// Can a shard of release 0.3.0 run the command with this name?
-pub fn is_released(command: &str) -> bool {
+/// Does its `Kind` identify the command with this name? Otherwise, a shard needs the name too.
+pub fn is_named_by_kind(command: &str) -> bool {
     ![HYBRID, PROFILE, SPELLCHECK].contains(&command)
 }
 
@@ -106,7 +103,7 @@ pub fn with_defaults<'a, 'b>(command: &str, args: &'a [&'b [u8]], dialect: u8) -
 }
 
 impl Plan {
-    /// Parses the arguments after the index name. `kind` applies if the command `is_released`.
+    /// Parses the arguments after the index name. `kind` applies if the command `is_named_by_kind`.
     pub fn parse(
         command: &str,
         kind: Kind,
@@ -120,8 +117,7 @@ impl Plan {
             (SPELLCHECK, _) => Request::Spelling(spelling::Request::parse(catalog, schema, args)?.into()),
             (_, Kind::Search) => Request::Search(results::Request::parse(schema, args)?.into()),
             (_, Kind::Aggregate) => Request::Aggregate(aggregate::Request::parse(schema, args)?.into()),
-            (_, Kind::Info) if args == [ALL_CURSORS] => Request::Info(catalog.extension(&schema.name).clone()),
-            (_, Kind::Info) => Request::Summary,
+            (_, Kind::Info) => Request::Info(catalog.extension(&schema.name).clone()),
             (_, Kind::TagValues) => {
                 let field = take_value(&mut args, "the field")?;
                 Request::TagValues(tag_values::parse_field(schema, field)?)
@@ -156,7 +152,7 @@ impl Plan {
             Request::Aggregate(request) => request.timeout_ms(),
             Request::Hybrid(request) => request.timeout_ms(),
             Request::Spelling(request) => request.timeout_ms,
-            Request::TagValues(_) | Request::Info(_) | Request::Summary => None,
+            Request::TagValues(_) | Request::Info(_) => None,
         }
     }
 
@@ -166,16 +162,14 @@ impl Plan {
     }
 
     pub fn is_info(&self) -> bool {
-        matches!(self.request, Request::Info(_) | Request::Summary)
+        matches!(self.request, Request::Info(_))
     }
+}
 
+impl ShardResult {
     /// A shard's result of FT.INFO.
-    pub fn info(&self, summary: Summary, all_cursors: u64) -> ShardResult {
-        let outcome = match self.request {
-            Request::Info(_) => Outcome::Info { summary, all_cursors },
-            _ => Outcome::Summary(summary),
-        };
-        ShardResult { outcome, profile: None }
+    pub fn info(summary: Summary, all_cursors: u64) -> ShardResult {
+        ShardResult { outcome: Outcome::Info { summary, all_cursors }, profile: None }
     }
 }
 

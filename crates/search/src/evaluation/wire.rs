@@ -46,18 +46,16 @@ impl ShardResult {
     pub fn decode(plan: &Plan, partial: Partial) -> Result<ShardResult, CommandError> {
         let envelope = match partial {
             _ if !needs_envelope(plan) => Envelope { body: Body::Partial(partial), profile: None },
-            // A shard of release 0.3.0 answers every FT.INFO with a bare summary.
-            Partial::Info(_) => Envelope { body: Body::Partial(partial), profile: None },
             Partial::Aggregate(carrier) => postcard::from_bytes(carrier.carried()).map_err(|_| unexpected_result())?,
-            Partial::Search(_) | Partial::TagValues(_) => return Err(unexpected_result()),
+            Partial::Search(_) | Partial::Reserved | Partial::TagValues(_) => return Err(unexpected_result()),
         };
-        Ok(ShardResult { outcome: envelope.body.into(), profile: envelope.profile })
+        Ok(ShardResult { outcome: envelope.body.try_into()?, profile: envelope.profile })
     }
 }
 
 fn needs_envelope(plan: &Plan) -> bool {
     match plan.request {
-        Request::Search(_) | Request::Aggregate(_) | Request::TagValues(_) | Request::Summary => plan.is_profiled,
+        Request::Search(_) | Request::Aggregate(_) | Request::TagValues(_) => plan.is_profiled,
         Request::Hybrid(_) | Request::Spelling(_) | Request::Info(_) => true,
     }
 }
@@ -68,7 +66,6 @@ impl From<Outcome> for Body {
             Outcome::Search(partial) => Body::Partial(Partial::Search(partial)),
             Outcome::Aggregate(partial) => Body::Partial(Partial::Aggregate(partial)),
             Outcome::TagValues(partial) => Body::Partial(Partial::TagValues(partial)),
-            Outcome::Summary(summary) => Body::Partial(Partial::Info(summary)),
             Outcome::Info { summary, all_cursors } => Body::Info { summary, all_cursors },
             Outcome::Hybrid(partials) => Body::Hybrid(partials),
             Outcome::Spelling(partial) => Body::Spelling(partial),
@@ -76,16 +73,18 @@ impl From<Outcome> for Body {
     }
 }
 
-impl From<Body> for Outcome {
-    fn from(body: Body) -> Outcome {
-        match body {
+impl TryFrom<Body> for Outcome {
+    type Error = CommandError;
+
+    fn try_from(body: Body) -> Result<Outcome, CommandError> {
+        Ok(match body {
             Body::Partial(Partial::Search(partial)) => Outcome::Search(partial),
             Body::Partial(Partial::Aggregate(partial)) => Outcome::Aggregate(partial),
             Body::Partial(Partial::TagValues(partial)) => Outcome::TagValues(partial),
-            Body::Partial(Partial::Info(summary)) => Outcome::Summary(summary),
+            Body::Partial(Partial::Reserved) => return Err(unexpected_result()),
             Body::Info { summary, all_cursors } => Outcome::Info { summary, all_cursors },
             Body::Hybrid(partials) => Outcome::Hybrid(partials),
             Body::Spelling(partial) => Outcome::Spelling(partial),
-        }
+        })
     }
 }

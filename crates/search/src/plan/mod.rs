@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::tag_values;
-use super::schema::info::Summary;
 use super::{aggregate, results};
 
 /// The command that reads an index.
@@ -21,6 +20,7 @@ pub enum Kind {
 pub enum Partial {
     Search(results::Partial),
     Aggregate(aggregate::Partial),
-    Info(Summary),
+    /// Never sent. It keeps the position by which the postcard format identifies the next variant.
+    Reserved,
     TagValues(tag_values::Partial),
 }

@@ -89,7 +89,7 @@ impl LocalQuery {
         let Some(collector) = &mut self.collector else {
             let all_cursors =
                 cx.search.cursors.values().filter(|cursor| !cursor.is_stale(&cx.keyspace.indexes)).count();
-            return Ok(Some(self.plan.info(summary(cx, live), all_cursors as u64)));
+            return Ok(Some(ShardResult::info(summary(cx, live), all_cursors as u64)));
         };
         let keyspace = &*cx.keyspace;
         let now_ms = cx.now.unix().0;

@@ -17,7 +17,7 @@ pub(crate) use crate::service::task::message::Failure;
 pub use crate::service::task::message::{decode, encode};
 
 pub const VERSION: &[u8] = b"1";
-/// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`. An older node refuses it.
+/// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`.
 pub(crate) const VERSION_BY_CALLER: &[u8] = b"1.1";
 /// The versions that this node accepts.
 pub const VERSIONS: [&[u8]; 2] = [VERSION, VERSION_BY_CALLER];
@@ -97,7 +97,7 @@ impl Request {
     /// The protocol version that a node needs for this request.
     pub(crate) fn version(&self) -> &'static [u8] {
         match self {
-            Request::Query(query) if !evaluation::is_released(query.caller.command()) => VERSION_BY_CALLER,
+            Request::Query(query) if !evaluation::is_named_by_kind(query.caller.command()) => VERSION_BY_CALLER,
             _ => VERSION,
         }
     }
