@@ -61,8 +61,8 @@ fn is_linked(lab: &Lab, node: u16) -> bool {
 #[test]
 fn a_rolling_upgrade_keeps_a_cluster_with_tls_connected() {
     let mut lab = lab_with_certificates();
-    // Russet 0.5.0 ignores this directive, and lacks this group.
-    let options = |node| tls_options(node, "modern") + " --tls-groups X25519MLKEM768";
+    // Some builds of 0.9.0 lack the first group.
+    let options = |node| tls_options(node, "modern") + " --tls-groups X25519MLKEM768:X25519";
     let released = released_binary();
     for node in 0..6 {
         lab.start(node, released.as_deref().unwrap_or(RUSSET), &tls_options(node, "modern"));
@@ -127,7 +127,9 @@ fn check_config_warns_only_of_certificates_that_need_attention() {
         ("legacy", "ca", &format!("tls-cluster yes\n{LEGACY_CERTS} yes"), ""),
         ("modern", "ca", "tls-groups X25519:P-256", ""),
         ("modern", "ca", "tls-groups X25519:X448", "unsupported group 'X448'"),
-        ("modern", "ca", "tls-groups X25519MLKEM768", "keeping X25519"),
+        ("modern", "ca", "tls-groups X25519MLKEM768", ""),
+        ("modern", "ca", "tls-groups X448", "using the default groups"),
+        ("modern", "ca", "tls-groups X25519MLKEM768\ntls-protocols TLSv1.2", "using the default groups"),
         ("modern", "ca", "tls-groups X25519 P-256", "no effect"),
     ] {
         let files = format!("tls-cert-file {leaf}.crt\ntls-key-file {leaf}.key\ntls-ca-cert-file {ca}.crt");
@@ -226,7 +228,9 @@ fn tls_groups_selects_the_key_exchange() {
         ("P-384", "X25519MLKEM768:X25519", false),
         ("P-384", "X25519:P-384", true),
         ("X25519MLKEM768", "X25519MLKEM768", true),
-        ("X25519MLKEM768", "X25519", true),
+        ("X25519MLKEM768", "X25519", false),
+        ("X25519MLKEM768", "X25519:P-256 -tls1_2", false),
+        ("X448", "P-256", true),
         ("X25519MLKEM768", "P-256", false),
     ] {
         lab.call::<()>(0, &format!("CONFIG SET tls-groups {groups}"));

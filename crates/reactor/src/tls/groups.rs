@@ -3,14 +3,11 @@
 use rustls::crypto::SupportedKxGroup;
 use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, kx_group};
 use rustls::sign::SigningKey;
-use rustls::{NamedGroup, SignatureScheme};
+use rustls::{SignatureScheme, SupportedProtocolVersion};
 
 use crate::base::log;
 
 type Group = &'static dyn SupportedKxGroup;
-
-/// The groups of Russet 0.5.0, which ignored the directive. They are also the only ones for TLS 1.2.
-const CLASSIC: [NamedGroup; 3] = [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1];
 
 /// The groups without `tls-groups`. Outgoing connections use the first.
 /// rustls's own order starts with groups that take several times as long.
@@ -18,8 +15,9 @@ pub(super) fn defaults() -> Vec<Group> {
     ["X25519", "P-256", "P-384", "X25519MLKEM768"].into_iter().filter_map(find).collect()
 }
 
-/// The groups that `list` selects, in its order. No list is an error, because earlier releases start with any.
-pub(super) fn select(list: &str, defaults: Vec<Group>) -> Vec<Group> {
+/// The groups that `list` selects, in its order. If none of them works with one of `versions`, the result is
+/// `defaults`: a configuration file that was written for OpenSSL must still load.
+pub(super) fn select(list: &str, defaults: Vec<Group>, versions: &[&SupportedProtocolVersion]) -> Vec<Group> {
     if list.trim().is_empty() {
         return defaults;
     }
@@ -40,13 +38,16 @@ pub(super) fn select(list: &str, defaults: Vec<Group>) -> Vec<Group> {
             }
         }
     }
-    if !selected.iter().any(|group| CLASSIC.contains(&group.name())) {
-        log::warning(
-            "tls-groups has none of X25519, P-256 and P-384; keeping X25519, so that Russet 0.5.0 can connect",
-        );
-        selected.push(kx_group::X25519);
+    if !versions.iter().any(|version| can_negotiate(&selected, version)) {
+        log::warning("tls-groups has no supported group for the enabled tls-protocols; using the default groups");
+        return defaults;
     }
     selected
+}
+
+/// Does one of the groups work with this version of TLS? The post-quantum groups need TLS 1.3.
+pub(super) fn can_negotiate(groups: &[Group], version: &SupportedProtocolVersion) -> bool {
+    groups.iter().any(|group| group.usable_for_version(version.version))
 }
 
 /// Adds the curve of this node's key as the last choice. Under TLS 1.2, OpenSSL presents an ECDSA certificate only to a
@@ -75,21 +76,29 @@ fn find(name: &str) -> Option<Group> {
 
 #[cfg(test)]
 mod tests {
-    use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+    use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
+    use rustls::version::{TLS12, TLS13};
 
     use super::*;
 
     #[test]
-    fn a_list_selects_groups_in_its_order_and_always_keeps_a_classic_one() {
+    fn a_list_selects_groups_in_its_order() {
         for (list, expected) in [
             ("", &[X25519, secp256r1][..]),
             ("P-384:x25519:secp384r1", &[secp384r1, X25519]),
             ("?*X448 / *prime256v1", &[secp256r1]),
             ("DEFAULT:-X25519", &[secp256r1]),
-            ("ffdhe2048:\u{e9}:-", &[X25519]),
+            ("X25519MLKEM768", &[X25519MLKEM768]),
+            ("ffdhe2048:\u{e9}:-", &[X25519, secp256r1]),
         ] {
-            let selected = select(list, vec![kx_group::X25519, kx_group::SECP256R1]);
+            let selected = select(list, vec![kx_group::X25519, kx_group::SECP256R1], &[&TLS13, &TLS12]);
             assert_eq!(Vec::from_iter(selected.iter().map(|group| group.name())), expected, "{list}");
         }
+    }
+
+    #[test]
+    fn a_post_quantum_list_gives_the_defaults_without_tls_1_3() {
+        let selected = select("X25519MLKEM768", vec![kx_group::X25519], &[&TLS12]);
+        assert_eq!(Vec::from_iter(selected.iter().map(|group| group.name())), [X25519]);
     }
 }

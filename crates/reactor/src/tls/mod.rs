@@ -69,11 +69,14 @@ impl<'a> TlsSettings<'a> {
     /// # Errors
     /// A description of the problem, for the log.
     pub fn read(config: &'a Config) -> Result<TlsSettings<'a>, String> {
-        let versions = parse_protocols(&config.tls_protocols.display())?;
+        let mut versions = parse_protocols(&config.tls_protocols.display())?;
         let mut provider = provider::seeded()?;
         provider.cipher_suites = tls13_suites(&config.tls_ciphersuites.display())?;
         provider.cipher_suites.extend(tls12_suites(&config.tls_ciphers.display())?);
-        provider.kx_groups = groups::select(&config.tls_groups.display(), groups::defaults());
+        provider.kx_groups = groups::select(&config.tls_groups.display(), groups::defaults(), &versions);
+        // rustls refuses a cipher suite without a usable group.
+        versions.retain(|version| groups::can_negotiate(&provider.kx_groups, version));
+        provider.cipher_suites.retain(|suite| groups::can_negotiate(&provider.kx_groups, suite.version()));
         let trusted = Arc::new(Trusted::read(config)?);
         Ok(TlsSettings { config, provider: Arc::new(provider), versions, trusted })
     }
