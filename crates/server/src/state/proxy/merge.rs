@@ -37,7 +37,7 @@ pub(super) enum Merge {
     Receivers(usize),
     /// The distinct elements of all arrays.
     Union,
-    /// The number of distinct elements in all arrays. Nodes of older releases reply with a count instead of an array.
+    /// The number of distinct elements in all arrays.
     UnionSize,
     /// The sum for each name, from arrays in which names and counts alternate.
     Counts,
@@ -106,10 +106,7 @@ impl Merge {
                     out.raw(name);
                 }
             }
-            Merge::UnionSize => {
-                let counts = replies.iter().filter(|reply| reply.starts_with(b":")).map(|reply| integer(reply));
-                out.int(counts.fold(distinct().len() as i64, i64::saturating_add));
-            }
+            Merge::UnionSize => out.int(distinct().len() as i64),
             Merge::Counts => {
                 let names = replies.iter().map(|reply| elements(reply).step_by(2).collect::<Vec<_>>());
                 let names = names.max_by_key(Vec::len).unwrap_or_default();
