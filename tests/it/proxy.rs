@@ -26,8 +26,6 @@ pub struct Proxied {
     peak_bytes: usize,
     /// The same for the output of its clients.
     peak_output_bytes: usize,
-    /// Do the masters lack `_PROXY KEYSPACE`, as those of older releases do?
-    lacks_census: bool,
 }
 
 /// From a node to a client connection, or to an inbound bus link, of another node.
@@ -67,14 +65,8 @@ impl Proxied {
             node.links = Some(Vec::new());
             node
         };
-        let mut this = Proxied {
-            nodes: (0..3).map(start).collect(),
-            links: Vec::new(),
-            db,
-            peak_bytes: 0,
-            peak_output_bytes: 0,
-            lacks_census: false,
-        };
+        let mut this =
+            Proxied { nodes: (0..3).map(start).collect(), links: Vec::new(), db, peak_bytes: 0, peak_output_bytes: 0 };
         for step in 1..=4 {
             this.pass_time(1_000_000);
             // Transcripts expect the date of a new node.
@@ -164,10 +156,7 @@ impl Proxied {
                 self.links.push(new);
                 self.nodes[index].node.link_opened(link, LinkAddresses { peer: ip(to), local: ip(index) });
             }
-            Action::Send { link: id, mut bytes } => {
-                if self.lacks_census && bytes == b"*2\r\n$6\r\n_PROXY\r\n$8\r\nKEYSPACE\r\n" {
-                    bytes = b"*2\r\n$6\r\n_PROXY\r\n$8\r\nOBSOLETE\r\n".to_vec();
-                }
+            Action::Send { link: id, bytes } => {
                 self.nodes[index].node.link_sent(id, bytes.len());
                 for link in &self.links {
                     match link.bus {
@@ -682,18 +671,6 @@ fn a_long_transaction_returns_null_if_a_watched_key_has_changed() {
     let scripts = format!("EVALSHA {:040} 1 b\r\n", 0).repeat(17_000);
     cluster.send("a", format!("MULTI\r\n{scripts}PUBLISH n 1\r\nEXEC\r\n").as_bytes());
     assert!(cluster.nodes[0].read_raw("a").ends_with(b"+QUEUED\r\n*-1\r\n"));
-}
-
-#[test]
-fn info_keyspace_asks_an_older_master_with_info_until_that_is_denied() {
-    let mut cluster = Proxied::new(&[], "0");
-    cluster.lacks_census = true;
-    cluster.nodes[2].ask("ACL SETUSER default -info");
-    cluster.pipeline("MSET a 1 b 2 c 3 d 4");
-    (0..4).for_each(|_| cluster.pass_time(1_000_000));
-    assert!(cluster.pipeline("INFO keyspace").contains("db0:keys=3,"));
-    cluster.nodes[2].ask("ACL SETUSER default +info");
-    assert!(cluster.nodes[2].ask("INFO errorstats").contains("errorstat_NOPERM:count=2"), "once for each other node");
 }
 
 #[test]

@@ -12,7 +12,6 @@ use super::scripts::Scripts;
 use super::{PROTOCOL_VERSION, View};
 use crate::acl::DEFAULT_USER;
 use crate::base::account::Charge;
-use crate::base::log;
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -43,9 +42,6 @@ const TLS_SESSION_BYTES: usize = 16 * 1024;
 /// disconnected client on such a link are considered stuck.
 const SILENCE_US_MAX: u64 = 500_000;
 const PROGRESS_BYTES_MIN: usize = 32 * 1024;
-/// The commands that request a master's keyspace statistics, in order of preference. INFO is the fallback for older
-/// releases, which lack `_PROXY KEYSPACE`.
-const CENSUS_COMMANDS: &[&[u8]] = &[b"_PROXY", b"INFO"];
 pub(super) const LACKS_PROXY: &str = "it runs Redis, Valkey or an older Russet";
 
 /// The connection state of a client that the master must reproduce. Clients with equal identities share links.
@@ -157,10 +153,8 @@ pub(super) struct Link {
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
-    /// The application that was last announced. None if the master lacks `_PROXY FOR`.
-    application: Option<Rc<Application>>,
-    /// The entries of `CENSUS_COMMANDS` that the master has not refused.
-    census_commands: &'static [&'static [u8]],
+    /// The application that was last announced.
+    application: Rc<Application>,
     socket_bytes: usize,
     counted_capacity: usize,
     charge: Charge,
@@ -214,8 +208,7 @@ impl Link {
             doubted_since: None,
             silent_us: 0,
             lane: Lane::Shared,
-            application: Some(Rc::default()),
-            census_commands: CENSUS_COMMANDS,
+            application: Rc::default(),
             had_slots: node.slot_count > 0,
             is_dirty: false,
             is_ready: false,
@@ -283,8 +276,8 @@ impl Link {
             self.active_at = now;
         }
         self.lane = part.lane;
-        if let Some(announced) = self.application.as_mut().filter(|announced| **announced != *application) {
-            *announced = application.clone();
+        if self.application != *application {
+            self.application = application.clone();
             write_command(&mut self.output, &[b"_PROXY", b"FOR", application.host.as_bytes(), &application.name]);
             self.expect(Awaited::Application);
         }
@@ -327,11 +320,9 @@ impl Link {
 
     /// Requests the master's INFO keyspace lines, unless such a request is already outstanding.
     pub(crate) fn push_census(&mut self, now: MonoTime) {
-        if !matches!(self.awaited.back(), Some(Awaited::Census))
-            && let Some(command) = self.census_commands.first()
-        {
+        if !matches!(self.awaited.back(), Some(Awaited::Census)) {
             self.active_at = now;
-            write_command(&mut self.output, &[command, b"KEYSPACE"]);
+            write_command(&mut self.output, &[b"_PROXY", b"KEYSPACE"]);
             self.expect(Awaited::Census);
         }
     }
@@ -514,20 +505,10 @@ impl Link {
             Awaited::Auth if !frame::is_error(reply) || peer::needs_no_password(frame::text(reply)) => {}
             Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
             Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
-            Awaited::Census if reply.starts_with(b"-NOPERM") || reply.starts_with(b"-ERR unknown") => {
-                self.census_commands.split_off_first();
-                if self.census_commands.is_empty() {
-                    log::warning("INFO keyspace on the proxy port omits an older master: grant +info to masteruser");
-                }
-                self.awaited.pop_front();
-                self.push_census(self.active_at);
-                return Ok(());
-            }
             Awaited::Census if frame::is_error(reply) => {}
             Awaited::Census => report(Event::Census(reply)),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
             Awaited::Ignored if frame::is_error(reply) => self.loaded_scripts.clear(),
-            Awaited::Application if reply.starts_with(b"-ERR unknown") => self.application = None,
             Awaited::Ignored | Awaited::Application => {}
         }
         self.awaited.pop_front();
