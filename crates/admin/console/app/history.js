@@ -16,8 +16,6 @@ const COUNTERS = [
   "output_bytes",
 ];
 const SAMPLES_MAX = 360;
-/** A gauge stands for samples up to this age. */
-const GAUGE_MS = 4000;
 
 /** Shifts the samples to the browser's clock, because the nodes' clocks may differ. @param {Record<string, string>} info @param {number} nowMs @returns {Sample[]} */
 export function parseSamples(info, nowMs) {
@@ -36,19 +34,14 @@ export function parseSamples(info, nowMs) {
 }
 
 /**
- * Updates a node's samples, and keeps those from before its restart. Earlier releases record no queueing delay; then
- * the current value applies to the samples since the previous poll.
+ * Updates a node's samples, and keeps those from before its restart.
  * @param {Sample[]} known
  * @param {Record<string, string>} info
  * @param {number} nowMs
  * @returns {Sample[]}
  */
 export function extend(known, info, nowMs) {
-  const delays = new Map(known.map((sample) => [sample.node_ms, sample.queue_delay_usec]));
-  const current = Number(info.queue_delay_usec ?? -Infinity);
   const samples = parseSamples(info, nowMs);
-  for (const sample of samples)
-    sample.queue_delay_usec ??= delays.get(sample.node_ms) ?? (nowMs - sample.unix_ms < GAUGE_MS ? current : -Infinity);
   const start = samples[0]?.node_ms ?? Infinity;
   return [...known.filter((sample) => sample.node_ms < start), ...samples].slice(-SAMPLES_MAX);
 }
@@ -63,10 +56,9 @@ export const promotions = (history) =>
  * For each time, sums the nodes' rates per second, memory and clients. Percentiles cannot be summed: the highest is used.
  * @param {Sample[][]} histories
  * @param {number[]} timesMs
- * @param {number} shards Assumed for nodes that do not record their number.
  * @returns {(Sample | null)[]}
  */
-export function combine(histories, timesMs, shards = 1) {
+export function combine(histories, timesMs) {
   return timesMs.map((time) => {
     const samples = histories.flatMap((history) => {
       const sample = history.find((sample) => sample.unix_ms >= time);
@@ -80,14 +72,13 @@ export function combine(histories, timesMs, shards = 1) {
       ...COUNTERS.map((name) => [name, sum((sample) => (sample[name] * 1000) / sample.elapsed_ms)]),
       ["cpu_percent", Math.max(...samples.map((sample) => sample.cpu_usec / sample.elapsed_ms / 10))],
       ["clients", sum((sample) => sample.clients)],
-      // Earlier releases record only the total.
-      ["data_memory", sum((sample) => sample.data_memory ?? sample.used_memory)],
+      ["data_memory", sum((sample) => sample.data_memory)],
       ["maxmemory", sum((sample) => sample.maxmemory || NaN)],
-      ["shards", Math.min(...samples.map((sample) => sample.shards ?? shards))],
+      ["shards", Math.min(...samples.map((sample) => sample.shards))],
       ["known_shards", samples.length],
       ...["p50_ns", "p99_ns", "queue_delay_usec"].map((name) => [
         name,
-        Math.max(...samples.map((sample) => sample[name] ?? -Infinity)),
+        Math.max(...samples.map((sample) => sample[name])),
       ]),
     ]);
   });

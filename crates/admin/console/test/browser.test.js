@@ -462,7 +462,8 @@ test("an overloaded node is marked, with its queueing delay", async () => {
   await page.route(new URL("/api/commands", url).href, async (route) => {
     const [info] = await (await route.fetch()).json();
     const gauges = "overloaded:1\r\noverload_episodes:3\r\nqueue_delay_usec:25000\r\n";
-    await route.fulfill({ json: [info.replace(/history_queue_delay.*\r\n/, "") + gauges] });
+    const delayed = info.replace(/(?<=history_queue_delay_usec:[\d ]*)\d+/g, "25000");
+    await route.fulfill({ json: [delayed + gauges] });
   });
   await page.goto(url);
   await see("Overloaded: localhost");

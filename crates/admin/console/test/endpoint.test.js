@@ -447,9 +447,9 @@ test("a sum counts the shards that it covers, and a restart keeps the samples th
     );
   assert.deepEqual(clients([3000]), ["5 in 1 of 2", "5 in 1 of 2", "10 in 2 of 2"]);
   assert.deepEqual(clients([1000]), ["10 in 2 of 2", "5 in 1 of 2", "5 in 1 of 2"]);
-  const restarted = { server_time_usec: "3000000", history_unix_ms: "3000", queue_delay_usec: "70" };
+  const restarted = { server_time_usec: "3000000", history_unix_ms: "3000", history_clients: "7" };
   assert.deepEqual(
-    extend(history([1000]), restarted, 3000).map((sample) => sample.queue_delay_usec),
-    [undefined, 70],
+    extend(history([1000]), restarted, 3000).map((sample) => sample.clients),
+    [5, 7],
   );
 });

@@ -134,7 +134,7 @@ export function overview(signal, params) {
     const counted = [...histories.values()].map((history) =>
       history.filter((sample) => isSingle || (sample.is_master && sample.shards !== 0)),
     );
-    const samples = combine(counted, times, shards);
+    const samples = combine(counted, times);
     const first = samples.findIndex(Boolean);
     const marks = {
       gaps: samples.map((sample, row) => {
