@@ -164,8 +164,6 @@ fn a_sort_that_may_have_ties_is_propagated_as_its_result() {
 fn an_approximate_trim_that_empties_a_stream_empties_it_on_replicas() {
     check_repeated(
         "
-        ZADD g 5 a -> ZADD g 5 a
-        GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
         XADD s 1-1 f v -> XADD s 1-1 f v
         XTRIM s MINID ~ 2 -> XTRIM s MINID = 18446744073709551615-18446744073709551615
         ",
@@ -173,7 +171,13 @@ fn an_approximate_trim_that_empties_a_stream_empties_it_on_replicas() {
 }
 
 #[test]
-fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_accept() {
+fn a_geo_search_with_repeated_options_is_propagated_unchanged() {
+    let search = "GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m";
+    check_repeated(&format!("ZADD g 5 a -> ZADD g 5 a\n{search} -> {search}"));
+}
+
+#[test]
+fn moved_and_repeated_options_are_propagated_in_the_form_that_every_server_accepts() {
     check_repeated(
         "
         HSETEX h FIELDS 2 a 1 NX 2 NX EX 10 FNX -> HSETEX h FNX PXAT 1700000010000 FIELDS 2 a 1 NX 2
@@ -183,8 +187,6 @@ fn moved_and_repeated_options_are_propagated_in_the_form_that_older_releases_acc
         HEXPIRE h 200 XX GT FIELDS 1 a -> HPEXPIREAT h 1700000200000 XX FIELDS 1 a
         HGETEX h FIELDS 1 a PERSIST -> HPERSIST h FIELDS 1 a
         HEXPIRE h 50 LT XX FIELDS 1 a ->
-        ZADD g 5 a -> ZADD g 5 a
-        GEOSEARCHSTORE d g FROMMEMBER a BYRADIUS 1 m BYRADIUS 2 m -> DEL d; ZADD d 5 a
         XADD s 1-1 f v -> XADD s 1-1 f v
         XDELEX s IDS 2 IDS 3-1 DELREF IDS 1 1-1 -> XDEL s 1-1
         XDELEX s IDS 1 2-1 IDS 1 1-1 ->

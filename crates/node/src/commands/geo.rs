@@ -507,8 +507,6 @@ struct Search<'a> {
     sort: Option<Direction>,
     store: Option<&'a [u8]>,
     store_dist: bool,
-    /// Whether an origin or a shape was given twice.
-    has_repeats: bool,
 }
 
 /// A search result.
@@ -577,7 +575,6 @@ impl<'a> Search<'a> {
             sort: None,
             store: None,
             store_dist: false,
-            has_repeats: false,
         }
     }
 
@@ -593,14 +590,12 @@ impl<'a> Search<'a> {
         // An option may be repeated, as go-redis does, but not be combined with its alternative.
         let mut origin_option = None;
         let mut shape_option = None;
-        let mut taken = 0;
-        let mut take = |args: &mut Args<'_>, chosen: &mut Option<&str>, option: &'static str, values: usize| {
+        let take = |args: &mut Args<'_>, chosen: &mut Option<&str>, option: &'static str, values: usize| {
             let is_taken = is_search
                 && chosen.is_none_or(|chosen| chosen == option)
                 && args.left() > values
                 && args.take_word(option);
             *chosen = chosen.or(is_taken.then_some(option));
-            taken += usize::from(is_taken);
             is_taken
         };
         while args.left() > 0 {
@@ -648,7 +643,6 @@ impl<'a> Search<'a> {
                 return Err(CommandError::Syntax);
             }
         }
-        self.has_repeats = taken > 2;
         if self.store.is_some() && (self.with_dist || self.with_hash || self.with_coord) {
             let what = if form == Form::Radius { "STORE option in GEORADIUS" } else { "GEOSEARCHSTORE" };
             let text = format!("{what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
@@ -758,8 +752,8 @@ fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'st
         found.iter().map(|location| (score(location), location.member.as_slice())).collect();
     members.sort_unstable_by(|a, b| compare(*a, *b));
     store_sorted(cx, destination, &members, event);
-    if (search.has_repeats || search.polygon.is_some()) && cx.propagates() {
-        // Older releases refuse such a request, so its result is propagated.
+    if search.polygon.is_some() && cx.propagates() {
+        // Redis lacks BYPOLYGON, so the result is propagated.
         cx.propagate_as(&[b"DEL", destination]);
         for (score, member) in &members {
             cx.propagate_as(&[b"ZADD", destination, number::format_shortest(*score).as_bytes(), member]);
