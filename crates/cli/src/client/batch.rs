@@ -12,7 +12,6 @@ use super::link::Link;
 use crate::admin::hidden_keys::has_hidden_keys;
 use crate::admin::{Error, Result, bail};
 use crate::base::disk::reason;
-use crate::base::sha::hex;
 use crate::key_scan::HIDDEN_KEYS_NOTICE;
 use crate::output::{Outcome, note};
 use crate::reactor::start::random_seed;
@@ -177,7 +176,7 @@ pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arg
 /// have arrived.
 pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
     let (mut reader, mut writer) = link.take_connection().await?.split();
-    let mark = hex(&random_seed());
+    let mark = hex::encode(random_seed());
     let replies = std::cell::Cell::new(0u64);
     let send = async {
         let mut start = Vec::new();

@@ -7,7 +7,6 @@ use std::os::unix::ffi::OsStrExt;
 use super::deployment::Deployment;
 use super::{edits, process, proxy};
 use crate::admin::{Result, bail};
-use crate::base::sha::hex;
 use crate::config::file::{Loaded, Role, parse_command_line};
 use crate::config::words::quote_if_needed;
 use crate::config::{Config, DIRECTIVES, Text};
@@ -161,7 +160,7 @@ fn authenticate_bus(config: &mut Config, previous: &Config) -> Result<()> {
     if config.cluster_bus_secret.is_empty() {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|_| "cannot generate a cluster bus secret".to_owned())?;
-        config.cluster_bus_secret = Text(hex(&random).into_bytes());
+        config.cluster_bus_secret = Text(hex::encode(random).into_bytes());
     }
     config.cluster_bus_require_auth = true;
     Ok(())

@@ -10,7 +10,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::admin::{Error, Result};
-use crate::base::sha::hex;
 use crate::local::process::{last_lines, spawn_in};
 use crate::output::PathContext;
 
@@ -97,7 +96,7 @@ impl Drop for Workspace {
 pub(super) fn random_text() -> Result<String> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| format!("cannot get random bytes: {error}"))?;
-    Ok(hex(&random))
+    Ok(hex::encode(random))
 }
 
 /// The program's path, such that it remains valid in another directory.

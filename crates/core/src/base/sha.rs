@@ -5,18 +5,15 @@ use sha2::Sha256;
 
 /// The 40 hex digits of the SHA-1 of `bytes`.
 pub fn sha1_hex(bytes: &[u8]) -> String {
-    hex(&Sha1::digest(bytes))
+    // Every EVAL calls this, so the digits are not appended one by one, as `hex::encode` does.
+    let mut digits = vec![0; 40];
+    hex::encode_to_slice(Sha1::digest(bytes), &mut digits).expect("a SHA-1 has 20 bytes");
+    String::from_utf8(digits).expect("hex digits are ASCII")
 }
 
 /// The 64 hex digits of the SHA-256 of `bytes`.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
-}
-
-/// Two lower-case hex digits for each byte.
-pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    bytes.iter().flat_map(|byte| [DIGITS[(byte >> 4) as usize] as char, DIGITS[(byte & 15) as usize] as char]).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ impl Digest {
 
     /// Forty hexadecimal digits.
     pub fn hex(&self) -> String {
-        crate::base::sha::hex(&self.0)
+        hex::encode(self.0)
     }
 }
 

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use crate::base::disk::{Disk, append_all, parent, reason};
 use crate::base::host::Readers;
 use crate::base::log;
-use crate::base::sha::hex;
 
 use super::reserve::Reserve;
 
@@ -217,7 +216,7 @@ pub fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
     let size = disk.size(path).ok()?;
     let mut tail = Vec::new();
     disk.open_at(path, size.saturating_sub(TAIL_BYTES)).ok()?.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
-    Some(format!("{size}:{}", hex(&tail)))
+    Some(format!("{size}:{}", hex::encode(tail)))
 }
 
 #[cfg(test)]

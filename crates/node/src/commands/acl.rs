@@ -9,7 +9,7 @@ use crate::acl::{self, DEFAULT_USER, User, catalog, file};
 use crate::base::host::Readers;
 use crate::base::number::format_f64;
 use crate::base::shown::shown;
-use crate::base::{disk, log, sha};
+use crate::base::{disk, log};
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::permission::check_user;
@@ -199,7 +199,7 @@ fn acl_genpass(cx: &mut ServerContext<'_>) -> CommandResult {
     let error =
         |error: std::io::Error| CommandError::err(format!("No source of random numbers: {}", disk::reason(&error)));
     cx.server.host.fill_secret(&mut secret).map_err(error)?;
-    let digits = sha::hex(&secret);
+    let digits = hex::encode(secret);
     cx.reply.bulk(&digits.as_bytes()[..(bits as usize).div_ceil(4)]);
     Ok(Outcome::Done)
 }

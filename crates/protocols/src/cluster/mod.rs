@@ -641,7 +641,7 @@ impl Cluster {
 
     /// Sets this node's internal secret from the output of a cryptographic generator.
     pub fn set_secret(&mut self, random: &[u8; node::ID_BYTES / 2]) {
-        self.secret = NodeId::parse(crate::base::sha::hex(random).as_bytes());
+        self.secret = NodeId::parse(hex::encode(random).as_bytes());
     }
 
     /// The internal secret with which this node authenticates to a Redis 8 node. It is `NodeId::ZERO` if the secret is

@@ -82,7 +82,7 @@ pub(crate) fn serial(certificate: &[u8]) -> Option<String> {
     let serial = parse(certificate)?.serial.value();
     // A number whose first bit is set is stored with a zero byte in front.
     let digits = serial.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(serial);
-    Some(digits.iter().map(|byte| format!("{byte:02X}")).collect())
+    Some(hex::encode_upper(digits))
 }
 
 /// The last second in which the certificate is valid, in seconds since 1970.

@@ -78,7 +78,7 @@ pub(super) fn signs_for(
 fn decrypt(content: &[u8], cipher: &str, pass: &[u8]) -> Result<Vec<u8>, String> {
     let unknown = || format!("unsupported key encryption: {cipher}; {REENCRYPT}");
     let (name, digits) = cipher.split_once(',').ok_or_else(unknown)?;
-    let iv = from_hex(digits.trim()).ok_or_else(unknown)?;
+    let iv = hex::decode(digits.trim()).map_err(|_| unknown())?;
     let salt = iv.first_chunk::<8>().ok_or_else(unknown)?;
     let key = derive_key(pass, salt);
     let opened = match name.trim() {
@@ -109,18 +109,6 @@ fn derive_key(pass: &[u8], salt: &[u8; 8]) -> [u8; 32] {
     key[..16].copy_from_slice(&first);
     key[16..].copy_from_slice(&second);
     key
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    for pair in digits.as_bytes().chunks(2) {
-        if pair.len() != 2 {
-            return None;
-        }
-        let pair = std::str::from_utf8(pair).ok()?;
-        bytes.push(u8::from_str_radix(pair, 16).ok()?);
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use super::budget::Budget;
 use super::dialer::Dialer;
 use crate::acl::User;
 use crate::admin::client::Client;
-use crate::base::sha::hex;
 use crate::http::access::Caller;
 use crate::http::message::{Refusal, Result};
 use crate::http::state::State;
@@ -53,7 +52,7 @@ impl Sessions {
         }
         let sibling = self.0.values().find(|(session, _)| session.dialer.user == dialer.user);
         let budget = sibling.map(|(session, _)| session.budget.clone()).unwrap_or_default();
-        let token = hex(&random);
+        let token = hex::encode(random);
         let now = Instant::now();
         let client = Client::new(Box::new(dialer.clone()));
         let session = Session { dialer, client, budget, opened: now };

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
 use crate::admin::{Result, bail};
-use crate::base::sha::hex;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::rdb_file;
 use crate::output::PathContext;
@@ -223,7 +222,7 @@ pub(crate) fn sha256(path: &Path) -> Result<String> {
     let mut buffer = vec![0; 256 << 10];
     loop {
         match file.read(&mut buffer).at(path)? {
-            0 => return Ok(hex(digest.finish().as_ref())),
+            0 => return Ok(hex::encode(digest.finish())),
             length => digest.update(&buffer[..length]),
         }
     }

@@ -390,7 +390,7 @@ impl Scan {
             self.line += 1;
             return Ok(());
         }
-        let got: String = bytes.iter().take(2).map(|byte| format!("{byte:02x}")).collect();
+        let got = hex::encode(&bytes[..bytes.len().min(2)]);
         Err(Problem::At(self.read_start, format!("Expected \\r\\n, got: {got}")))
     }
 
