@@ -4,8 +4,10 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+
+use tempfile::NamedTempFile;
 
 use super::output::PathContext;
 use super::text_file;
@@ -85,18 +87,16 @@ pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()
         true => format!("= {}", serde_json::Value::from(String::from_utf8_lossy(value))).into_bytes(),
         false => quote_if_needed(value),
     };
-    let replace = || {
+    let replace = || -> io::Result<()> {
         let target = path.canonicalize()?;
-        let temporary = target.with_added_extension(format!("{}.tmp", std::process::id()));
-        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        fchown(&file, Some(metadata.uid()), Some(metadata.gid()))
-            .and_then(|()| file.set_permissions(fs::Permissions::from_mode(metadata.mode() & 0o7770)))
-            .and_then(|()| {
-                file.write_all(&[kept.trim_ascii_end(), b"\n", name.as_bytes(), b" ", &value, b"\n"].concat())
-            })
-            .and_then(|()| file.sync_all())
-            .and_then(|()| fs::rename(&temporary, target))
-            .inspect_err(|_| drop(fs::remove_file(&temporary)))
+        let temporary = NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
+        let mut file = temporary.as_file();
+        fchown(file, Some(metadata.uid()), Some(metadata.gid()))?;
+        file.set_permissions(fs::Permissions::from_mode(metadata.mode() & 0o7770))?;
+        file.write_all(&[kept.trim_ascii_end(), b"\n", name.as_bytes(), b" ", &value, b"\n"].concat())?;
+        file.sync_all()?;
+        temporary.persist(target)?;
+        Ok(())
     };
     replace().at(path)
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -26,10 +26,10 @@ pub(super) struct Workspace {
 
 impl Workspace {
     pub(super) fn create() -> Result<Workspace> {
-        let temp_dir = std::env::temp_dir();
-        let dir =
-            std::path::absolute(&temp_dir).at(&temp_dir)?.join(format!("russet-replay-{}", &random_text()?[..12]));
-        DirBuilder::new().mode(0o700).create(&dir).at(&dir)?;
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("russet-replay-").permissions(fs::Permissions::from_mode(0o700));
+        // `drop` removes the directory itself, after the processes and before the janitor.
+        let dir = builder.tempdir().at(&std::env::temp_dir())?.keep();
         let mut janitor = Command::new("/bin/sh");
         janitor.args(["-c", JANITOR, "sh"]).arg(&dir).process_group(0);
         let janitor = janitor.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
