@@ -23,7 +23,7 @@ pub(super) struct Line {
 /// Returns None for an empty line, and for the reply to MONITOR itself. An error never quotes the line, which may hold
 /// secrets.
 pub(super) fn parse_line(text: &[u8]) -> Result<Option<Line>, &'static str> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).trim_ascii();
+    let text = text.trim_ascii();
     // A recording that was made without redis-cli has the protocol's prefix.
     let text = text.strip_prefix(b"+").unwrap_or(text);
     if text.is_empty() || text == b"OK" {

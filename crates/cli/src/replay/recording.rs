@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::line::{Line, UNBALANCED, parse_line};
 use crate::admin::{Result, bail};
+use crate::base::text::without_mark;
 use crate::output::{BYTES, PathContext, bar, note};
 
 /// A line with more bytes or arguments is not replayed.
@@ -89,10 +90,13 @@ impl Recording {
             if is_too_long {
                 self.text.truncate(head_length(&self.text));
             }
-            match parse_line(&self.text) {
+            // Concatenated recordings have byte-order marks on later lines too.
+            let text = without_mark(&self.text)
+                .map_err(|cause| format!("{}, line {}: {cause}", self.name.display(), self.line_number))?;
+            match parse_line(text) {
                 Ok(Some(line)) => return Ok(Some(Entry { line_number: self.line_number, line, is_too_long })),
                 Ok(None) => {}
-                Err(_) if let Some(beginning) = message(&self.text) => self.note_message(beginning),
+                Err(_) if let Some(beginning) = message(text) => self.note_message(beginning),
                 Err(_) if !is_terminated && !is_too_long && self.line_number > 1 => {
                     note(&format!("Line {} was cut off, and is ignored.", self.line_number));
                 }
@@ -112,7 +116,6 @@ impl Recording {
 
     fn explain(&self, cause: &str) -> String {
         match self.text[..] {
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "the file is in UTF-16; convert it to UTF-8".to_owned(),
             [0x1f, 0x8b, ..] => "the file is compressed; pipe it through gunzip, and pass - as its name".to_owned(),
             _ if cause == UNBALANCED => format!(
                 "{cause}. Valkey 8.1.1, as in Debian 13, does not escape quotes in MONITOR, which makes its recordings \
@@ -125,7 +128,6 @@ impl Recording {
 
 /// The entry of `MESSAGES` with which a line begins.
 fn message(text: &[u8]) -> Option<&'static str> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
     // An error that was recorded without redis-cli has the protocol's prefix.
     let text = text.strip_prefix(b"-").unwrap_or(text);
     MESSAGES.into_iter().find(|beginning| text.starts_with(beginning.as_bytes()))

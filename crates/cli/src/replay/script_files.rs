@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::admin::{Result, bail};
 use crate::base::sha::sha1_hex;
+use crate::base::text::decode;
 use crate::output::PathContext;
 
 /// The total size of the files, each of which also counts as `ENTRY_BYTES`.
@@ -52,7 +53,7 @@ impl ScriptFiles {
     /// The text of a file that has this hash in one of its forms.
     pub(super) fn source(&self, hash: &str) -> Option<Vec<u8>> {
         let index = *self.by_hash.get(hash)?.first()?;
-        forms(&self.scripts[index].content).find(|form| sha1_hex(form) == hash)
+        forms(&self.scripts[index].content).into_iter().find(|form| sha1_hex(form) == hash)
     }
 
     /// Call this for the hash of each recorded script.
@@ -76,7 +77,7 @@ impl ScriptFiles {
         let content = fs::read(&path).at(&path)?;
         let text = decode(&content);
         if is_library(&text) {
-            self.libraries.push(ScriptFile { path, content: text, is_matched: false });
+            self.libraries.push(ScriptFile { path, content: text.into_owned(), is_matched: false });
             return Ok(());
         }
         for form in forms(&content) {
@@ -94,36 +95,21 @@ fn is_library(text: &[u8]) -> bool {
     first_line.starts_with(b"#!") && first_line.split(u8::is_ascii_whitespace).any(is_name)
 }
 
-/// The texts that an application may have sent for a file. Some of them are equal.
-fn forms(content: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+/// The texts that an application may have sent for a file: its bytes, and its decoded text with either line ending. The
+/// text keeps its final newlines, or has none, or has one. Some of the forms are equal.
+fn forms(content: &[u8]) -> Vec<Vec<u8>> {
     let text = decode(content);
     let lines: Vec<&[u8]> =
         text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect();
-    let with_lf = lines.join(&b"\n"[..]);
-    let with_crlf = lines.join(&b"\r\n"[..]);
-    let styles = [(content.to_vec(), &b"\n"[..]), (text, b"\n"), (with_lf, b"\n"), (with_crlf, b"\r\n")];
-    styles.into_iter().flat_map(|(text, newline)| endings(text, newline))
-}
-
-/// The text as it is, with one final newline less or more, and without its final white space.
-fn endings(text: Vec<u8>, newline: &[u8]) -> [Vec<u8>; 5] {
-    let shorter = text.strip_suffix(newline).unwrap_or(&text).to_vec();
-    let longer = [&text, newline].concat();
-    let trimmed = text.trim_ascii_end().to_vec();
-    let terminated = [&trimmed, newline].concat();
-    [text, shorter, longer, trimmed, terminated]
-}
-
-/// Removes a byte order mark, and converts UTF-16 to UTF-8.
-fn decode(content: &[u8]) -> Vec<u8> {
-    let (rest, unit): (_, fn([u8; 2]) -> u16) = match content {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return rest.to_vec(),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return content.to_vec(),
-    };
-    let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
-    String::from_utf16_lossy(&units).into_bytes()
+    let line_count = lines.iter().rposition(|line| !line.is_empty()).map_or(0, |last| last + 1);
+    let mut forms = vec![content.to_vec()];
+    for newline in [&b"\n"[..], b"\r\n"] {
+        let unterminated = lines[..line_count].join(newline);
+        forms.push(lines.join(newline));
+        forms.push([&unterminated, newline].concat());
+        forms.push(unterminated);
+    }
+    forms
 }
 
 #[cfg(test)]
@@ -133,18 +119,23 @@ mod tests {
     #[test]
     fn each_saved_form_yields_each_sent_form() {
         let sent = ["a\nb", "a\nb\n", "a\r\nb", "a\r\nb\r\n"];
-        for saved in sent.iter().chain(&["a\nb\n\n\n", "a\r\nb\n", "a\nb \n"]) {
+        for saved in sent.iter().chain(&["a\nb\n\n\n", "a\r\nb\n"]) {
             let marked = format!("\u{feff}{saved}");
             let little_endian = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big_endian = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for content in [saved.as_bytes().to_vec(), marked.into_bytes(), little_endian, big_endian] {
-                let forms: Vec<Vec<u8>> = forms(&content).collect();
+                let forms = forms(&content);
                 assert!(forms.contains(&content));
                 for text in sent {
                     assert!(forms.contains(&text.as_bytes().to_vec()), "{text:?} from {content:?}");
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_script_keeps_its_empty_lines_and_bytes_that_are_not_utf_8() {
+        assert!(forms(b"return '\xe9'\r\n\r\n").contains(&b"return '\xe9'\n\n".to_vec()));
     }
 
     #[test]
