@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
+
 use crate::base::disk::reason;
 use crate::base::log::{self, Level};
 use crate::config::file::Role;
@@ -23,7 +26,6 @@ static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 static DESTINATION: OnceLock<Destination> = OnceLock::new();
 /// `emergency` truncates its text to this size.
 const EMERGENCY_BYTES_MAX: usize = 2048;
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// Sets the lowest level that is written.
 pub(super) fn set_level(config: &Config) {
@@ -215,20 +217,13 @@ fn format_into(buffer: &mut [u8], value: impl Display) -> &str {
     buffer[..len].utf8_chunks().next().map_or("", |chunk| chunk.valid())
 }
 
+/// The C library supplies the time zone, because jiff would allocate to load it, which `emergency` must not.
 fn timestamp(format: LogTimestampFormat, since: Duration) -> impl Display {
-    let ms = since.subsec_millis();
-    let ([year, month, day, hour, minute, second], offset) = sys::local_time(since.as_secs() as i64);
+    let time = Timestamp::from_millisecond(since.as_millis() as i64).unwrap_or_default();
+    let offset = Offset::from_seconds(sys::utc_offset(time.as_second())).unwrap_or(Offset::UTC);
     fmt::from_fn(move |out| match format {
-        LogTimestampFormat::Legacy => {
-            let name = MONTHS[month.rem_euclid(12) as usize];
-            write!(out, "{day:02} {name} {year} {hour:02}:{minute:02}:{second:02}.{ms:03}")
-        }
-        LogTimestampFormat::Iso8601 => {
-            let sign = if offset < 0 { '-' } else { '+' };
-            let offset = offset.abs() / 60;
-            write!(out, "{year}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}", month + 1)?;
-            write!(out, "{sign}{:02}:{:02}", offset / 60, offset % 60)
-        }
+        LogTimestampFormat::Legacy => write!(out, "{}", offset.to_datetime(time).strftime("%d %b %Y %H:%M:%S%.3f")),
+        LogTimestampFormat::Iso8601 => write!(out, "{:.3}", time.display_with_offset(offset)),
         LogTimestampFormat::Milliseconds => write!(out, "{}", since.as_millis()),
     })
 }
@@ -287,6 +282,7 @@ fn logfmt_char(c: char) -> char {
     }
 }
 
+/// serde_json allocates its errors, such as that of a full buffer, so `emergency` cannot use it.
 fn write_json_char(out: &mut fmt::Formatter<'_>, c: char) -> fmt::Result {
     match c {
         '"' | '\\' | '\n' | '\r' | '\t' => write!(out, "{}", c.escape_default()),
@@ -325,5 +321,9 @@ mod tests {
         let iso = timestamp(LogTimestampFormat::Iso8601, since).to_string();
         assert!(iso.starts_with("2026-11-2") && iso.contains(":17.062"), "{iso}");
         assert_eq!(iso.len(), "2026-11-21T07:49:17.062+00:00".len());
+        for format in [LogTimestampFormat::Legacy, LogTimestampFormat::Iso8601] {
+            let whole_second = timestamp(format, Duration::from_secs(since.as_secs())).to_string();
+            assert!(whole_second.contains(":17.000"), "{whole_second}");
+        }
     }
 }

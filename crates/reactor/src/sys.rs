@@ -6,13 +6,13 @@ use std::sync::OnceLock;
 
 pub(crate) use super::platform::*;
 
-/// A time in the local time zone: year, month (0-11), day, hour, minute, second; and the offset from UTC in seconds.
-pub(crate) fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
+/// The offset of the local time zone from UTC at this time, in seconds.
+pub(crate) fn utc_offset(unix_seconds: i64) -> i32 {
     // SAFETY: tm is plain data for which zeros are valid.
     let mut tm: libc::tm = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers are to live values of the right types.
     unsafe { libc::localtime_r(&unix_seconds, &mut tm) };
-    ([tm.tm_year + 1900, tm.tm_mon, tm.tm_mday, tm.tm_hour, tm.tm_min, tm.tm_sec], tm.tm_gmtoff)
+    tm.tm_gmtoff as i32
 }
 
 /// Frees the hash templates that no hash uses. The event loop calls this between commands.

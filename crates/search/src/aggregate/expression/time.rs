@@ -1,4 +1,10 @@
 //! Dates in UTC, with the conversions of `strftime` and `strptime` in the C locale.
+//!
+//! The calendar is jiff's. Its own conversions differ from C's: they refuse unknown specifiers and incomplete dates.
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
 
 pub(crate) const MINUTE: i64 = 60;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
@@ -8,6 +14,9 @@ pub(crate) const PATTERN_BYTE_NS: usize = 32;
 
 /// The largest supported distance from 1970, in seconds. Beyond it, the year does not fit into 32 bits.
 const SECONDS_MAX: f64 = 6.7e16;
+/// The calendar repeats after 400 years. jiff ends at the year 9999, but a time in milliseconds lies beyond it.
+const CYCLE_YEARS: i64 = 400;
+const CYCLE_SECONDS: i64 = 146_097 * DAY;
 const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 const MONTHS: [&str; 12] = [
     "January",
@@ -30,6 +39,8 @@ pub(crate) struct DateTime {
     pub year: i64,
     pub month: i64,
     pub day: i64,
+    /// The same day in the cycle that begins in 1970.
+    date: Date,
 }
 
 /// The fields that `parse` has read.
@@ -50,22 +61,19 @@ impl DateTime {
     /// The date of a Unix time. None if the time is out of range.
     pub(crate) fn at(seconds: f64) -> Option<DateTime> {
         let unix = (seconds.abs() <= SECONDS_MAX).then_some(seconds as i64)?;
-        let days = unix.div_euclid(DAY);
-        // 400 years have 146,097 days, so the estimate is off by at most one year.
-        let estimate = 1970 + (days * 400).div_euclid(146_097);
-        let year = (estimate - 1..=estimate + 1).rfind(|&year| days_to(year, 1) <= days)?;
-        let month = (1..=12).rfind(|&month| days_to(year, month) <= days)?;
-        Some(DateTime { unix, year, month, day: days - days_to(year, month) + 1 })
+        let date = Offset::UTC.to_datetime(Timestamp::from_second(unix.rem_euclid(CYCLE_SECONDS)).ok()?).date();
+        let year = i64::from(date.year()) + unix.div_euclid(CYCLE_SECONDS) * CYCLE_YEARS;
+        Some(DateTime { unix, year, month: date.month().into(), day: date.day().into(), date })
     }
 
     /// The day of the week, with 0 for Sunday.
     pub(crate) fn weekday(&self) -> i64 {
-        (self.unix.div_euclid(DAY) + 4).rem_euclid(7)
+        self.date.weekday().to_sunday_zero_offset().into()
     }
 
     /// The day of the year, with 0 for January 1.
     pub(crate) fn day_of_year(&self) -> i64 {
-        self.unix.div_euclid(DAY) - days_to(self.year, 1)
+        i64::from(self.date.day_of_year()) - 1
     }
 
     /// Appends the time, formatted by a pattern. An unknown conversion is copied.
@@ -97,15 +105,14 @@ impl DateTime {
     fn number(&self, conversion: u8) -> Option<(i64, usize, u8)> {
         let hour = self.unix.rem_euclid(DAY) / HOUR;
         let days_since_monday = (self.weekday() + 6) % 7;
-        // A week belongs to the ISO 8601 year of its Thursday.
-        let thursday = || DateTime::at(((self.unix.div_euclid(DAY) + 3 - days_since_monday) * DAY) as f64);
+        let iso_year = || self.year + i64::from(self.date.iso_week_date().year() - self.date.year());
         let (number, width) = match conversion {
             b'Y' => (self.year, 1),
             b'C' => (self.year.div_euclid(100), 2),
             b'y' => (self.year.rem_euclid(100), 2),
-            b'G' => (thursday()?.year, 1),
-            b'g' => (thursday()?.year.rem_euclid(100), 2),
-            b'V' => (thursday()?.day_of_year() / 7 + 1, 2),
+            b'G' => (iso_year(), 1),
+            b'g' => (iso_year().rem_euclid(100), 2),
+            b'V' => (self.date.iso_week_date().week().into(), 2),
             b'U' => ((self.day_of_year() + 7 - self.weekday()) / 7, 2),
             b'W' => ((self.day_of_year() + 7 - days_since_monday) / 7, 2),
             b'm' => (self.month, 2),
@@ -148,8 +155,9 @@ pub(crate) fn parse(mut text: &[u8], pattern: &[u8]) -> Option<i64> {
     let mut fields = Fields { year: 1900, month: 1, ..Fields::default() };
     fields.read(&mut text, pattern)?;
     let hour = if fields.is_twelve_hour { fields.hour % 12 + 12 * i64::from(fields.is_afternoon) } else { fields.hour };
-    let days = days_to(fields.year, fields.month) + fields.day - 1;
-    fields.unix.or(Some(days * DAY + hour * HOUR + fields.minute * MINUTE + fields.second))
+    let first_day = Date::new(fields.year.try_into().ok()?, fields.month.try_into().ok()?, 1).ok()?;
+    let month_start = first_day.duration_since(jiff::civil::date(1970, 1, 1)).as_secs();
+    fields.unix.or(Some(month_start + (fields.day - 1) * DAY + hour * HOUR + fields.minute * MINUTE + fields.second))
 }
 
 impl Fields {
@@ -242,12 +250,4 @@ fn expansion(conversion: u8) -> Option<&'static str> {
         b't' => "\t",
         _ => return None,
     })
-}
-
-/// The number of days from 1970 to the first day of a month in the Gregorian calendar.
-fn days_to(year: i64, month: i64) -> i64 {
-    const BEFORE_MONTH: [i64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    let leap_days = |year: i64| year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    let last_year_with_leap_day = if month > 2 { year } else { year - 1 };
-    (year - 1970) * 365 + leap_days(last_year_with_leap_day) - leap_days(1969) + BEFORE_MONTH[month as usize - 1]
 }
