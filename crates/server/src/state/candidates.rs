@@ -4,6 +4,7 @@ use super::{ClientId, Server};
 use crate::cluster::node::NodeId;
 use crate::cluster::replica_identity::ReplicaIdentity;
 use crate::replication::replicas::Replica;
+use crate::state::client::address::ip_of;
 
 impl Server {
     /// The candidates that are online, or in a full sync.
@@ -25,10 +26,9 @@ impl Server {
     fn is_candidate(&self, client: ClientId, replica: &Replica) -> bool {
         let Some(cluster) = &self.cluster else { return false };
         let Some(client) = self.clients.get(client) else { return false };
-        let host = client.addr.rsplit_once(':').map_or("", |(host, _port)| host);
         cluster.is_candidate(ReplicaIdentity {
             node_id: NodeId::parse(&replica.node_id),
-            peer_ip: host.trim_matches(['[', ']']),
+            peer_ip: ip_of(&client.addr).unwrap_or_default(),
             announced_ip: &replica.announced_ip,
             port: replica.port,
         })

@@ -555,6 +555,6 @@ impl Clients {
         let addr = self.get(client).map_or("", |client| client.addr.as_str());
         // The address may be the path of a Unix socket.
         let addr = addr.split(is_line_break).next().unwrap_or_default();
-        addr.rsplit_once(':').map_or(addr, |(ip, _)| ip.trim_matches(['[', ']']))
+        client::address::ip_of(addr).unwrap_or(addr)
     }
 }

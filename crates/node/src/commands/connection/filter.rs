@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
+use crate::state::client::address::ip_of;
 use crate::state::client::describe::flag_letters;
 use crate::state::context::{self, Args};
 use crate::state::{Client, ClientFlags, ClientId, Server, ServerContext};
@@ -105,7 +106,7 @@ impl Filter {
                 (_, b"name") => text(|client| &client.name),
                 (_, b"lib-name") => text(|client| &client.lib_name),
                 (_, b"lib-ver") => text(|client| &client.lib_ver),
-                (_, b"ip") => text(ip_of),
+                (_, b"ip") => text(|client| ip_of(&client.addr).unwrap_or_default().as_bytes()),
                 (_, b"db") => Test::Db(context::integer(value)?),
                 (_, b"flags") => Test::Flags(value.to_vec()),
                 (_, b"capa") => Test::Capabilities(value.to_vec()),
@@ -157,10 +158,6 @@ impl Test {
             Test::Capabilities(wanted) => wanted.iter().all(|&letter| letter == b'r' && client.capa_redirect),
         }
     }
-}
-
-fn ip_of(client: &Client) -> &[u8] {
-    client.addr.rsplit_once(':').map_or("", |(ip, _)| ip.trim_matches(['[', ']'])).as_bytes()
 }
 
 /// The IDs at the start of `words`. `skip` tells CLIENT KILL from CLIENT LIST, whose errors differ.

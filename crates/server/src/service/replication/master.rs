@@ -33,6 +33,7 @@ use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::temp_file::DiskQueue;
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
+use crate::state::client::address::host_of;
 use crate::state::client::wake::unblock_client;
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
@@ -73,7 +74,7 @@ struct Lag {
 /// A replica's IP address and listening port, as `host:port`.
 pub(crate) fn name_of(replication: &Replication, clients: &Clients, client: u64) -> String {
     let address = clients.get(ClientId(client)).map_or("", |client| &client.addr);
-    let host = address.rsplit_once(':').map_or("", |(host, _port)| host);
+    let host = host_of(address).unwrap_or_default();
     let port = replication.replicas.get(client).map_or(0, |replica| replica.port);
     format!("{host}:{port}")
 }

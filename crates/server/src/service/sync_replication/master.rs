@@ -29,6 +29,7 @@ use crate::replication::sync_replication::wire::{self, Ack, Heartbeat, Introduct
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
 use crate::service::sync_replication::SyncContext;
+use crate::state::client::address::ip_of;
 use crate::state::client::messages::note_output;
 use crate::state::client::wake;
 use crate::state::slot_transfer;
@@ -295,8 +296,7 @@ fn own_address(cx: &SyncContext<'_>) -> String {
         None => {
             // Use the local addresses of the connections on which sentinels have voted.
             let voters = cx.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
-            let hosts = voters.filter_map(|id| cx.clients.get(*id)?.laddr.rsplit_once(':'));
-            hosts.map(|(host, _)| with_port(host.trim_matches(['[', ']']))).collect()
+            voters.filter_map(|id| ip_of(&cx.clients.get(*id)?.laddr)).map(with_port).collect()
         }
     };
     // Sentinels may reach this server at several addresses, so the address that is already listed is preferred.

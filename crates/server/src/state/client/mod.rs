@@ -1,6 +1,7 @@
 //! The state of a client connection: settings, subscriptions, buffers and blocking state. The socket itself belongs to
 //! the reactor. Used by all higher layers.
 
+pub mod address;
 pub mod blocking;
 pub(crate) mod closing;
 pub mod describe;

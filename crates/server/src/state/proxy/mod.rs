@@ -50,6 +50,7 @@ use crate::config::Config;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::spec::Flags;
+use crate::state::client::address::host_of;
 use census::Census;
 use link::{Answer, Application, Event, Failure, Identity, Link, Ticket};
 use outbox::{Message, Outbox};
@@ -753,7 +754,7 @@ fn update_application(application: &mut Rc<Application>, client: &Client) {
     const NAME_BYTES_MAX: usize = 128;
     let name = &client.name[..client.name.len().min(NAME_BYTES_MAX)];
     if application.host.is_empty() || application.name != name {
-        let host = client.addr.rsplit_once(':').map_or(&*client.addr, |(host, _)| host);
+        let host = host_of(&client.addr).unwrap_or(&client.addr);
         *application = Rc::new(Application { host: host.to_owned(), name: name.to_vec() });
     }
 }
