@@ -274,29 +274,10 @@ fn xnack(cx: &mut DataContext<'_>) -> CommandResult {
     if given_back > 0 {
         record_extended_features(cx);
         cx.db.count_changes(given_back);
-        propagate_last_ids(cx);
         cx.db.ready(key);
     }
     cx.reply.int(given_back as i64);
     Ok(Outcome::Done)
-}
-
-/// If a valid XNACK has several IDS options, propagates it with only the last, which counts. Older releases refuse the
-/// others.
-fn propagate_last_ids(cx: &mut DataContext<'_>) {
-    let argv = cx.argv;
-    let mut at = 4;
-    let mut superseded = Vec::new();
-    let mut last = None;
-    while let Some(offset) = argv[at..].iter().position(|word| word.eq_ignore_ascii_case(b"IDS")) {
-        let start = at + offset;
-        at = start + 2 + parse_i64(argv[start + 1]).unwrap_or(0) as usize;
-        superseded.extend(last.replace(start..at).into_iter().flatten());
-    }
-    if !superseded.is_empty() {
-        let kept = (0..argv.len()).filter(|index| superseded.binary_search(index).is_err());
-        cx.propagate_as(&kept.map(|index| argv[index]).collect::<Vec<_>>());
-    }
 }
 
 /// The filter that selects the entries that XPENDING lists.
