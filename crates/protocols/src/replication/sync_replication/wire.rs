@@ -83,7 +83,7 @@ pub struct Introduction {
     /// May the replica be promoted without an operator?
     pub is_eligible: bool,
     /// If set, a master that has all of this replica's data may use the replica as its `Sponsor`, relying on `copy` and
-    /// `promised`. The value is a checksum of the slots that such a master must own. Older releases omit the field.
+    /// `promised`. The value is a checksum of the slots that such a master must own.
     pub sponsored_slots: Option<u64>,
 }
 
@@ -149,7 +149,7 @@ impl Introduction {
         let shard = fields.next()?.to_owned();
         let (copy, promised) = parse_identity(&mut fields)?;
         let is_eligible = fields.next()?.parse().ok()?;
-        let sponsored_slots = fields.next().and_then(|checksum| checksum.parse().ok());
+        let sponsored_slots = fields.next()?.parse().ok();
         Some(Introduction { stream_token, shard, copy, promised, is_eligible, sponsored_slots })
     }
 
@@ -245,9 +245,8 @@ mod tests {
             sponsored_slots: Some(7),
         };
         assert_eq!(Introduction::parse(introduction.emit().as_bytes()), Some(introduction));
-        assert!(
-            Introduction::parse(b"sync/run-1/shard/1/2/3/false").is_some_and(|older| older.sponsored_slots.is_none())
-        );
+        let without_slots = Introduction::parse(b"sync/run-1/shard/1/2/3/false/").expect("an introduction");
+        assert_eq!(without_slots.sponsored_slots, None);
         let (heartbeat, mut line) =
             (Heartbeat { stamp: 9, copy, shard: message.shard, register: message.register }, vec![]);
         heartbeat.emit(&mut line);
