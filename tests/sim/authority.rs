@@ -134,7 +134,7 @@ fn a_master_from_an_old_volume_can_revoke_a_failover() {
     scene.world.kill(B);
     scene.world.kill(A);
     scene.world.replace_disk(A, copy);
-    // Like a master of 0.7.0, this one ignores the UPDATE with its recorded epoch.
+    // This master misses the UPDATE with its recorded epoch.
     for node in 1..6 {
         scene.world.cut(node, A);
     }

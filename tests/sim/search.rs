@@ -343,7 +343,7 @@ fn features_that_an_older_master_lacks_are_refused() {
     }
 }
 
-/// Makes a node reject the protocol version of FT.HYBRID and the commands of dictionaries, as release 0.3.0 does.
+/// Makes a node reject the protocol version of FT.HYBRID and the commands of dictionaries, as if it lacked them.
 fn forget_newer_commands(bytes: &mut [u8]) {
     for (known, unknown) in [(&b"\n1.1\r"[..], &b"\n9.9\r"[..]), (b"FT.DICTADD", b"FT.UNKNOWN")] {
         while let Some(start) = bytes.windows(known.len()).position(|word| word == known) {

@@ -319,7 +319,7 @@ impl Catalog {
         }
     }
 
-    /// Names a feature that release 0.3.0 lacks, if the commands since `older` use one.
+    /// Names a feature that a replica may lack, if the commands since `older` use one.
     pub fn newer_feature(&self, older: &Catalog) -> Option<&'static str> {
         let feature = |(name, new): (&Vec<u8>, &Arc<Extension>)| match older.extension(name) {
             old if new.vectors != old.vectors => Some("SVS-VAMANA or COMPRESSION"),

@@ -166,7 +166,7 @@ impl Node {
         Ok(Node { address: address.clone(), member, error: None, info, view: Vec::new(), migrations: Vec::new() })
     }
 
-    /// Whether the node compresses values. False for Redis, Valkey and older releases, which lack the INFO field.
+    /// Whether the node compresses values. False for Redis and Valkey, which lack the INFO field.
     pub fn compresses_values(&self) -> bool {
         self.info.text("value_compression") == "yes"
     }

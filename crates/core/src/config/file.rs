@@ -388,7 +388,7 @@ impl Loader<'_> {
         entry.words[0].make_ascii_lowercase();
         if let Some(directive) = Directive::find(&entry.words[0]) {
             let result = self.read_directive(directive, &entry);
-            // Earlier releases skipped these directives, so a file with an invalid value must still load.
+            // Existing files may have invalid values for these directives, and must still load.
             let was_skipped = ["repl-compression", "search-", "ts-", "tls-groups"]
                 .iter()
                 .any(|prefix| directive.name().starts_with(prefix));

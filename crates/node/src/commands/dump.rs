@@ -269,7 +269,7 @@ impl Propagated {
             propagated.feature = feature_of_payload(&older);
             propagated.payload = Some(older);
         } else if is_newer_payload(payload) && cx.propagates() {
-            // An earlier release of Russet rejects this version, or the blessing in the payload.
+            // Valkey and Redis before 8.12 reject this version, and may read the backlog or the AOF later.
             let older = encode::dump(entry);
             // A replica forwards its master's request unchanged.
             if !cx.is_repeated() {

@@ -94,7 +94,7 @@ fn sugadd(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let is_new = count > old_count;
     if has_changed && weight == 0.0 && (is_new || !increments) {
-        // Russet 0.5.0 ignores a score of zero, unless increments sum to it.
+        // A Redis replica is not known to store a score of zero, so increments sum to it.
         cx.propagate_as(&[b"FT.SUGADD", key, cx.argv[2], b"1", b"PAYLOAD", payload]);
         cx.propagate_as(&[b"FT.SUGADD", key, cx.argv[2], b"-1", b"INCR"]);
     }

@@ -28,7 +28,7 @@ use super::{Cluster, SaveNeed};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
-/// The module ID of the `KEEP` message. Earlier releases ignore it.
+/// The module ID of the `KEEP` message. Redis and Valkey ignore it.
 pub(super) const KEEP: [u8; 8] = *b"russetKP";
 const KEEP_INTERVAL_US: u64 = 1_000_000;
 /// How long a `KEEP` from a master counts. This covers a master that restarts and then yields.

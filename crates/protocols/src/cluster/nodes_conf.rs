@@ -9,7 +9,7 @@
 //!
 //! Until a graceful failover is settled, the last line also has `failoverTo <id>` on the former master, and
 //! `failoverFrom <id>` on the winner. A master that is going to return its role has `failbackTo <id>` and
-//! `failbackAttempts <count>`. Other servers and earlier releases skip the variables that they do not know.
+//! `failbackAttempts <count>`. Other servers skip the variables that they do not know.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};

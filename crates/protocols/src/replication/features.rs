@@ -67,7 +67,7 @@ pub enum Feature {
     VectorOptions,
     /// Time series and suggestion dictionaries. A replica supports both or neither.
     TimeSeriesOrSuggestions,
-    /// What the search catalog of Russet 0.3.0 lacks, such as synonyms, dictionaries and `LANGUAGE_FIELD`.
+    /// Additions to the search catalog, such as synonyms, dictionaries and `LANGUAGE_FIELD`.
     SearchExtensions,
     /// The expiry of hash fields.
     FieldExpiry,

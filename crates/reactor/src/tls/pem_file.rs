@@ -31,7 +31,7 @@ pub(super) fn content(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The certificates in a file that a directive names. OpenSSL's other labels count only if it has no plain
-/// certificate: earlier releases skipped them, and an upgrade must not widen the trust.
+/// certificate: an existing file may hold such entries that its operator does not mean to trust.
 pub(super) fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let content = content(path)?;
     if CertificateDer::pem_slice_iter(&content).next().is_some() {

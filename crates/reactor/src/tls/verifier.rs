@@ -24,8 +24,8 @@ pub(super) struct Verifier {
     pub(super) peer: Peer,
     /// The peer's certificate needs one of these names, unless the list is empty.
     pub(super) expected_names: Vec<ServerName<'static>>,
-    /// Whether the leaf may be of X.509 version 1 or have `CA:TRUE`. Earlier releases admitted such clients but kept them
-    /// off the bus, so the bus must opt in.
+    /// Whether the leaf may be of X.509 version 1 or have `CA:TRUE`. No password protects the bus, so it admits
+    /// such a leaf only with `tls-cluster-allow-legacy-certs`.
     pub(super) admits_legacy_leaf: bool,
 }
 

@@ -280,7 +280,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             last
         }
     };
-    // Redis and earlier releases propagate only a duplicate with `*`. It adds nothing, even if its record is gone here.
+    // In Redis's stream and in old AOFs, only a duplicate has `*`. It adds nothing, even if its record is gone here.
     if is_repeated && idempotency_key.is_some() && matches!(options.id, RequestedId::Auto) {
         cx.reply.null();
         return Ok(Outcome::Done);

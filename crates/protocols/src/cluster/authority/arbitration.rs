@@ -100,7 +100,7 @@ impl Arbitration {
 }
 
 impl Cluster {
-    /// Can the voters arbitrate between this node and `rival`? Redis, Valkey and Russet 0.4.0 cannot take part.
+    /// Can the voters arbitrate between this node and `rival`? Redis and Valkey cannot take part.
     pub(in crate::cluster) fn can_arbitrate_with(&self, rival: NodeKey) -> bool {
         if self.nodes.get(rival).is_none() {
             return false;

@@ -4,8 +4,6 @@
 //! ```text
 //! high flags u16 | "Ru" | low flags u16 | run u64 | master_run u64
 //! ```
-//!
-//! Russet 0.4.0 and earlier send the high flags as zero, and ignore them.
 
 use std::num::NonZeroU64;
 

@@ -86,7 +86,7 @@ fn master_status(server: &Server, sync: &SyncReplication, now: MonoTime, elector
 /// Describes a voter that does not support synchronous replication, or seems not to.
 fn unsupported_reason(sync: &SyncReplication, now: MonoTime, electors: &[Elector]) -> Option<String> {
     if let Some(elector) = electors.iter().find(|elector| elector.is_unsupported) {
-        return Some(format!("voter {} cannot take part (Redis or Valkey or an older Russet)", elector.name));
+        return Some(format!("voter {} cannot take part (Redis or Valkey)", elector.name));
     }
     let sentinel = voting::silent_sentinel(sync, now)?;
     Some(format!("sentinel {sentinel} does not answer and may be unable to take part"))

@@ -42,7 +42,7 @@ const TLS_SESSION_BYTES: usize = 16 * 1024;
 /// disconnected client on such a link are considered stuck.
 const SILENCE_US_MAX: u64 = 500_000;
 const PROGRESS_BYTES_MIN: usize = 32 * 1024;
-pub(super) const LACKS_PROXY: &str = "it runs Redis, Valkey or an older Russet";
+pub(super) const LACKS_PROXY: &str = "it runs Redis or Valkey";
 
 /// The connection state of a client that the master must reproduce. Clients with equal identities share links.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
