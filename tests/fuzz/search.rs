@@ -59,7 +59,7 @@ pub fn evaluation(data: &[u8]) {
     let (text, remote) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
     let catalog = example_catalog();
     let args = lines(text);
-    drop(explain(&catalog, &catalog.definitions()[0].schema, &args));
+    drop(explain(&catalog.definitions()[0], &args));
     let carrier = remote.get(1..).and_then(|message| postcard::to_vec(&([1_u8, 0, 0, 1], message)).ok());
     for command in ["ft.hybrid", "ft.profile", "ft.spellcheck"] {
         run_query(&catalog, command, Kind::Aggregate, &args, carrier.as_deref());
@@ -107,7 +107,8 @@ pub fn catalog_file(data: &[u8]) {
     let mut loader = RdbLoader::new(Reader::of_bytes(&file), options);
     while let Ok(Some(Item::Catalog(catalog))) = loader.next_item() {
         check_definitions(&catalog);
-        for mut dump in [Dump::of_dictionary(&catalog, b"d"), Dump::of_synonyms(&catalog, b"i")] {
+        let synonyms = catalog.definitions().iter().map(|definition| Dump::of_synonyms(&definition.synonyms));
+        for mut dump in synonyms.chain([Dump::of_dictionary(&catalog, b"d")]) {
             let mut out = Output::default();
             while dump.write(&mut Reply::new(&mut out, Proto::Resp2), &mut Budget::step()) == Progress::More {}
         }

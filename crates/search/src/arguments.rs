@@ -1,7 +1,6 @@
 //! Consumes the arguments of search commands, and builds their errors. RediSearch's errors have no `ERR` code.
 
-pub(crate) use super::error::unsupported;
-use crate::base::number::{parse_f64, parse_u64};
+pub(crate) use crate::base::number::{parse_f64, parse_u64};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 
@@ -63,7 +62,10 @@ pub(crate) fn parse_count(text: &[u8]) -> Option<usize> {
 
 /// Fails if the argument is one of these options, which RediSearch has and Russet lacks.
 pub(crate) fn refuse_unsupported(argument: &[u8], options: &[&str]) -> Result<(), CommandError> {
-    options.iter().find(|option| is_keyword(argument, option)).map_or(Ok(()), |option| Err(unsupported(option)))
+    options
+        .iter()
+        .find(|option| is_keyword(argument, option))
+        .map_or(Ok(()), |option| Err(CommandError::unsupported(option)))
 }
 
 /// Fails if a count exceeds its limit. `noun` is the plural noun for the error message.

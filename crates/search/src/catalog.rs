@@ -1,7 +1,6 @@
 //! The definitions of all indexes, and the commands that change them.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,16 +8,13 @@ use crate::base::log;
 use crate::resp::CommandError;
 
 use super::arguments::{parse_count, take_keyword, take_value};
-use super::schema::extension::Extension;
-use super::schema::{Definition, FieldKind, Schema, parse_vector, vector_arguments};
-use super::vocabulary::{self, Dictionaries, WordChange};
+use super::schema::{Definition, FieldKind, Schema, VectorSpec, parse_vector, vector_arguments};
+use super::vocabulary::{self, Dictionaries, Synonyms, WordChange};
 
 /// The maximum number of indexes on one server.
 pub const INDEXES_MAX: usize = 1024;
 /// The maximum number of aliases of one index.
 pub(crate) const ALIASES_MAX: usize = 1024;
-
-static NO_EXTENSION: LazyLock<Arc<Extension>> = LazyLock::new(Arc::default);
 
 /// A command with its arguments.
 pub type Words = Vec<Vec<u8>>;
@@ -30,8 +26,6 @@ pub struct Catalog {
     pub version: u64,
     /// The index definitions, sorted by index name. The aliases of each index are sorted too.
     definitions: Vec<Definition>,
-    /// The extensions that differ from the default, by index name.
-    extensions: BTreeMap<Vec<u8>, Arc<Extension>>,
     pub(super) dictionaries: Dictionaries,
 }
 
@@ -99,15 +93,11 @@ impl Catalog {
     /// Creates a catalog from the definitions in a file. Definitions that a command would reject are skipped with a
     /// warning.
     pub fn new(version: u64, definitions: Vec<Definition>) -> Catalog {
-        Catalog::extended(version, definitions.into_iter().map(|it| (it, Extension::default())).collect())
-    }
-
-    pub(crate) fn extended(version: u64, definitions: Vec<(Definition, Extension)>) -> Catalog {
         let mut catalog = Catalog { version, ..Catalog::default() };
-        for (Definition { schema, .. }, extension) in &definitions {
-            warn(&schema.name, catalog.create(&schema.name, || Ok((schema.clone(), extension.clone()))));
+        for definition in &definitions {
+            warn(&definition.schema.name, catalog.create_like(definition));
         }
-        for (Definition { schema, aliases }, _) in &definitions {
+        for Definition { schema, aliases, .. } in &definitions {
             for alias in aliases {
                 warn(alias, catalog.set_alias(alias, &schema.name));
             }
@@ -147,19 +137,15 @@ impl Catalog {
     pub fn apply(&mut self, change: Change, args: &[&[u8]]) -> Result<Arc<Schema>, CommandError> {
         let [name, rest @ ..] = args else { return Err(CommandError::Syntax) };
         let position = match (change, rest) {
-            (Change::Create, _) => self
-                .create(name, || Schema::parse_extended(args).map(|(schema, extension)| (schema.into(), extension)))?,
+            (Change::Create, _) => self.create(name, || Ok(Definition::new(Schema::parse(args)?.into())))?,
             (Change::Alter, _) => {
                 let position = self.resolve(name)?;
-                let old = self.definitions[position].schema.clone();
-                let mut extension = Extension::clone(self.extension(&old.name));
-                self.definitions[position].schema = Arc::new(old.altered(&mut extension, rest)?);
-                self.set_extension(&old.name, extension);
+                let schema = &mut self.definitions[position].schema;
+                *schema = Arc::new(schema.altered(rest)?);
                 position
             }
             (Change::Drop, _) => {
                 let position = self.resolve(name)?;
-                self.extensions.remove(&self.definitions[position].schema.name);
                 return Ok(self.definitions.remove(position).schema);
             }
             (Change::AddAlias, [_]) if self.find_alias(name).is_some() => {
@@ -177,6 +163,7 @@ impl Catalog {
         let mut removals = Vec::new();
         let mut schemas = Vec::new();
         let mut aliases = Vec::new();
+        let no_synonyms = Synonyms::default();
         let counterpart = |catalog: &'_ Catalog, schema: &Schema| catalog.position(&schema.name);
         for old in older.definitions.iter().filter(|old| counterpart(self, &old.schema).is_none()) {
             removals.push(Change::Drop.words(&old.schema.name, []));
@@ -184,14 +171,11 @@ impl Catalog {
         for new in &self.definitions {
             let name = &new.schema.name;
             let mut old = counterpart(older, &new.schema).map(|position| &older.definitions[position]);
-            let extension = self.extension(name);
-            let old_extension = older.extension(name);
-            let is_extended = old.is_none_or(|old| {
-                Arc::ptr_eq(extension, old_extension) || extension.extends(old_extension, old.schema.fields.len())
-            });
-            if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema) || !is_extended) {
-                let alteration =
-                    if is_extended { new.schema.alter_arguments_with(extension, &changed.schema) } else { None };
+            // No command removes a synonym.
+            let keeps_synonyms =
+                old.is_none_or(|old| Arc::ptr_eq(&new.synonyms, &old.synonyms) || new.synonyms.includes(&old.synonyms));
+            if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema) || !keeps_synonyms) {
+                let alteration = if keeps_synonyms { new.schema.alter_arguments(&changed.schema) } else { None };
                 match alteration {
                     Some(arguments) => schemas.push(Change::Alter.words(name, arguments)),
                     None => {
@@ -201,10 +185,10 @@ impl Catalog {
                 }
             }
             if old.is_none() {
-                schemas.push(Change::Create.words(name, new.schema.arguments_with(extension).into_iter().skip(1)));
+                schemas.push(Change::Create.words(name, new.schema.arguments().into_iter().skip(1)));
             }
-            let known = if old.is_some() { old_extension } else { &*NO_EXTENSION };
-            schemas.extend(extension.synonyms.commands_since(&known.synonyms, name));
+            let known = old.map_or(&no_synonyms, |old| &old.synonyms);
+            schemas.extend(new.synonyms.commands_since(known, name));
             let old_aliases = old.map_or(&[][..], |old| &old.aliases);
             for alias in old_aliases.iter().filter(|alias| new.aliases.binary_search(alias).is_err()) {
                 removals.push(Change::DeleteAlias.words(alias, []));
@@ -237,7 +221,7 @@ impl Catalog {
             .iter()
             .flatten()
             .fold(0, |digest, word| xxhash_rust::xxh3::xxh3_64_with_seed(word, digest));
-        let synonyms = self.extensions.values().map(|extension| extension.synonyms.len());
+        let synonyms = self.definitions.iter().map(|definition| definition.synonyms.len());
         let words: usize = synonyms.chain(self.dictionaries.values().map(|words| words.len())).sum();
         Stamp { version: self.version, indexes: self.definitions.len() + words, digest }
     }
@@ -266,11 +250,6 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// The extension of the index with this name.
-    pub fn extension(&self, index: &[u8]) -> &Arc<Extension> {
-        self.extensions.get(index).unwrap_or(&NO_EXTENSION)
-    }
-
     pub fn has_dictionaries(&self) -> bool {
         !self.dictionaries.is_empty()
     }
@@ -281,18 +260,17 @@ impl Catalog {
         let name = take_value(&mut args, change.command())?;
         let mut count = 0;
         if change == WordChange::Synonyms {
-            let schema = self.find(name)?.schema.clone();
+            let position = self.resolve(name)?;
             let group = take_value(&mut args, change.command())?;
             // Queries expand synonyms, so there is no scan to skip.
             take_keyword(&mut args, "SKIPINITIALSCAN");
-            vocabulary::check_name(&schema.name)?;
-            // Take the extension out, so that it is changed in place unless another catalog shares it.
-            let mut extension = self.extensions.remove(&schema.name).map(Arc::unwrap_or_clone).unwrap_or_default();
-            let result = args
-                .iter()
-                .try_for_each(|term| extension.synonyms.insert(group, term).map(|is_new| count += usize::from(is_new)));
-            self.set_extension(&schema.name, extension);
-            return result.and_then(|()| vocabulary::check_bytes(self.word_bytes())).map(|()| count);
+            let definition = &mut self.definitions[position];
+            vocabulary::check_name(&definition.schema.name)?;
+            let synonyms = Arc::make_mut(&mut definition.synonyms);
+            for term in args {
+                count += usize::from(synonyms.insert(group, term)?);
+            }
+            return vocabulary::check_bytes(self.word_bytes()).map(|()| count);
         }
         vocabulary::check_name(name)?;
         let before = self.dictionaries.get(name).cloned();
@@ -305,12 +283,12 @@ impl Catalog {
 
     /// Adds the indexes and aliases of `other` whose names are unused.
     pub fn import(&mut self, other: &Catalog) {
-        for Definition { schema, aliases } in &other.definitions {
+        for definition in &other.definitions {
+            let Definition { schema, aliases, .. } = definition;
             if self.find(&schema.name).is_ok() {
                 continue;
             }
-            let extension = Extension::clone(other.extension(&schema.name));
-            warn(&schema.name, self.create(&schema.name, || Ok((schema.clone(), extension))));
+            warn(&schema.name, self.create_like(definition));
             for alias in aliases {
                 if self.find(alias).is_err() {
                     warn(alias, self.set_alias(alias, &schema.name));
@@ -321,24 +299,21 @@ impl Catalog {
 
     /// Names a feature that a replica may lack, if the commands since `older` use one.
     pub fn newer_feature(&self, older: &Catalog) -> Option<&'static str> {
-        let feature = |(name, new): (&Vec<u8>, &Arc<Extension>)| match older.extension(name) {
-            old if new.vectors != old.vectors => Some("SVS-VAMANA or COMPRESSION"),
-            old if !new.reads_like(old) => Some("LANGUAGE_FIELD or PAYLOAD_FIELD"),
-            old => (new.synonyms != old.synonyms).then_some("FT.SYNUPDATE"),
+        let feature = |new: &Definition| {
+            let old = older.position(&new.schema.name).map(|position| &older.definitions[position]);
+            new.newer_feature(old)
         };
-        self.extensions.iter().find_map(feature).or((self.dictionaries != older.dictionaries).then_some("FT.DICTADD"))
+        self.definitions.iter().find_map(feature).or((self.dictionaries != older.dictionaries).then_some("FT.DICTADD"))
     }
 
-    /// One record for each field with `VectorOptions`: its number and its arguments, separated by spaces, then a line
+    /// One record for each field with `RecordedOptions`: its number and its arguments, separated by spaces, then a line
     /// feed and the name of its index. RDB files contain these records.
     pub fn vector_option_records(&self) -> Vec<Vec<u8>> {
         let mut records = Vec::new();
         for Definition { schema, .. } in &self.definitions {
-            for (&id, &options) in &self.extension(&schema.name).vectors {
-                if let Some(FieldKind::Vector(spec)) = schema.fields.get(usize::from(id)).map(|field| &field.kind) {
-                    let line = format!("{id} {}\n", vector_arguments(spec, options).join(" "));
-                    records.push([line.as_bytes(), &schema.name].concat());
-                }
+            for (id, spec) in schema.vectors_with_recorded_options() {
+                let line = format!("{id} {}\n", vector_arguments(spec).join(" "));
+                records.push([line.as_bytes(), &schema.name].concat());
             }
         }
         records
@@ -348,23 +323,20 @@ impl Catalog {
     pub fn restore_vector_options(&mut self, record: &[u8]) {
         let Some((line, [_, name @ ..])) = memchr::memchr(b'\n', record).map(|at| record.split_at(at)) else { return };
         let words: Vec<_> = line.split(|byte| *byte == b' ').take(64).collect();
-        let (Some(id), Ok((spec, options))) = (parse_count(words[0]), parse_vector(&mut &words[1..])) else { return };
-        let field = self.position(name).and_then(|position| self.definitions[position].schema.fields.get(id));
-        if field.is_some_and(|field| field.kind == FieldKind::Vector(spec)) {
-            let mut extension = Extension::clone(self.extension(name));
-            extension.set_vector(id, options);
-            self.set_extension(name, extension);
+        let (Some(id), Ok(restored)) = (parse_count(words[0]), parse_vector(&mut &words[1..])) else { return };
+        let Some(position) = self.position(name) else { return };
+        let schema = Arc::make_mut(&mut self.definitions[position].schema);
+        if let Some(FieldKind::Vector(spec)) = schema.fields.get_mut(id).map(|field| &mut field.kind)
+            && *spec == (VectorSpec { recorded: spec.recorded, ..restored })
+        {
+            *spec = restored;
         }
-    }
-
-    fn set_extension(&mut self, index: &[u8], extension: Extension) {
-        self.extensions.extend((extension != **NO_EXTENSION).then(|| (index.to_vec(), Arc::new(extension))));
     }
 
     /// The memory of all dictionaries and synonyms.
     fn word_bytes(&self) -> usize {
         let dictionaries = self.dictionaries.iter().map(|(name, words)| name.len() + words.memory_bytes());
-        self.extensions.values().map(|extension| extension.synonyms.memory_bytes()).chain(dictionaries).sum()
+        self.definitions.iter().map(|definition| definition.synonyms.memory_bytes()).chain(dictionaries).sum()
     }
 
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
@@ -378,10 +350,15 @@ impl Catalog {
         })
     }
 
+    /// Adds a copy of a definition, without its aliases.
+    fn create_like(&mut self, definition: &Definition) -> Result<usize, CommandError> {
+        self.create(&definition.schema.name, || Ok(Definition { aliases: Vec::new(), ..definition.clone() }))
+    }
+
     fn create(
         &mut self,
         name: &[u8],
-        schema: impl FnOnce() -> Result<(Arc<Schema>, Extension), CommandError>,
+        definition: impl FnOnce() -> Result<Definition, CommandError>,
     ) -> Result<usize, CommandError> {
         let Err(position) = self.search(name) else {
             return Err(CommandError::coded("SEARCH_INDEX_EXISTS Index already exists"));
@@ -392,10 +369,9 @@ impl Catalog {
         if self.find_alias(name).is_some() {
             return Err(CommandError::err("An alias with this name exists"));
         }
-        let (schema, extension) = schema()?;
-        vocabulary::check_bytes(self.word_bytes() + extension.synonyms.memory_bytes())?;
-        self.definitions.insert(position, Definition { schema, aliases: Vec::new() });
-        self.set_extension(name, extension);
+        let definition = definition()?;
+        vocabulary::check_bytes(self.word_bytes() + definition.synonyms.memory_bytes())?;
+        self.definitions.insert(position, definition);
         Ok(position)
     }
 
@@ -417,6 +393,27 @@ impl Catalog {
         let (position, at) = self.find_alias(alias)?;
         self.definitions[position].aliases.remove(at);
         Some(position)
+    }
+}
+
+impl Definition {
+    /// See `Catalog::newer_feature`. `old` is the earlier definition with the same name.
+    fn newer_feature(&self, old: Option<&Definition>) -> Option<&'static str> {
+        let schema = &self.schema;
+        let mut vectors = schema.vectors_with_recorded_options();
+        let has_special_field = schema.language_field.is_some() || schema.payload_field.is_some();
+        let has_same_special_fields = |old: &Definition| {
+            old.schema.language_field == schema.language_field && old.schema.payload_field == schema.payload_field
+        };
+        if vectors.any(|(id, _)| old.is_none_or(|old| old.schema.fields.get(id) != Some(&schema.fields[id]))) {
+            Some("SVS-VAMANA or COMPRESSION")
+        } else if has_special_field && !old.is_some_and(has_same_special_fields) {
+            Some("LANGUAGE_FIELD or PAYLOAD_FIELD")
+        } else if self.synonyms.len() > 0 && old.is_none_or(|old| old.synonyms != self.synonyms) {
+            Some("FT.SYNUPDATE")
+        } else {
+            None
+        }
     }
 }
 

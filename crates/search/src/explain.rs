@@ -3,10 +3,9 @@
 use std::ops::Bound;
 
 use super::arguments::check_limit;
-use super::catalog::Catalog;
 use super::index::stem;
 use super::query::{Node, Pattern, Query, QueryOptions};
-use super::schema::{FieldId, Schema};
+use super::schema::{Definition, FieldId, Schema};
 use super::vocabulary::Synonyms;
 use super::{aggregate, results};
 use crate::resp::CommandError;
@@ -25,12 +24,13 @@ struct Printer<'a> {
 }
 
 /// Explains the query of an FT.SEARCH or FT.AGGREGATE. `args` are the arguments after the index name.
-pub fn explain(catalog: &Catalog, schema: &Schema, args: &[&[u8]]) -> Result<Vec<u8>, CommandError> {
+pub fn explain(definition: &Definition, args: &[&[u8]]) -> Result<Vec<u8>, CommandError> {
+    let schema = &*definition.schema;
     let (query, options) = match results::Request::parse(schema, args) {
         Ok(request) => (request.query, request.options),
         Err(error) => aggregate::Request::parse(schema, args).map(|it| (it.query, it.options)).or(Err(error))?,
     };
-    let synonyms = &catalog.extension(&schema.name).synonyms;
+    let synonyms = &definition.synonyms;
     let mut printer = Printer { schema, synonyms, options: &options, text: Vec::new(), depth: 0 };
     printer.query(&query)?;
     Ok(printer.text)

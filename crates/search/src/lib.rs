@@ -11,7 +11,6 @@
 pub mod aggregate;
 mod arguments;
 pub mod catalog;
-pub mod error;
 pub mod evaluation;
 pub mod explain;
 pub mod index;

@@ -36,7 +36,7 @@ pub(crate) type Dictionaries = BTreeMap<Vec<u8>, WordSet>;
 
 /// The synonym groups of an index. Each membership is stored in both orders, with a NUL between the two names.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Synonyms {
+pub struct Synonyms {
     by_term: WordSet,
     by_group: WordSet,
     term_count: usize,
@@ -133,8 +133,7 @@ impl Dump {
         Dump { words: catalog.dictionaries.get(name).cloned().unwrap_or_default(), term_count: None, next: None }
     }
 
-    pub fn of_synonyms(catalog: &Catalog, index: &[u8]) -> Dump {
-        let synonyms = &catalog.extension(index).synonyms;
+    pub fn of_synonyms(synonyms: &Synonyms) -> Dump {
         Dump { words: synonyms.by_term.clone(), term_count: Some(synonyms.term_count), next: None }
     }
 

@@ -5,6 +5,8 @@ use crate::types::json;
 use std::borrow::Cow;
 use std::fmt;
 
+const UNSUPPORTED: &str = " is not supported";
+
 /// An error reply. `Display` gives the whole line without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandError {
@@ -36,6 +38,8 @@ pub enum CommandError {
     TimeoutNegative,
     /// A timeout is out of range.
     TimeoutRange,
+    /// Two fields of a search index have this name.
+    DuplicateField(Box<str>),
     /// An error with the code `ERR` and this message.
     Err(Cow<'static, str>),
     /// A complete error line that starts with its own code, such as `NOAUTH` or `OOM`.
@@ -51,6 +55,16 @@ impl CommandError {
     /// Creates an error from a line that starts with its own error code.
     pub fn coded(line: impl Into<Cow<'static, str>>) -> CommandError {
         CommandError::Coded(line.into())
+    }
+
+    /// The error for a feature that a module of Redis has and Russet lacks.
+    pub fn unsupported(feature: &str) -> CommandError {
+        CommandError::err(format!("{feature}{UNSUPPORTED}"))
+    }
+
+    /// Whether an error line, which may come from another release, reports a feature that its node lacks.
+    pub fn is_unsupported_feature(line: &str) -> bool {
+        line.ends_with(UNSUPPORTED)
     }
 
     /// The error for an unknown subcommand of a container command, such as CONFIG.
@@ -92,6 +106,7 @@ impl fmt::Display for CommandError {
             CommandError::TimeoutNegative => f.write_str("ERR timeout is negative"),
             CommandError::TimeoutRange => f.write_str("ERR timeout is out of range"),
             CommandError::Err(text) => write!(f, "ERR {text}"),
+            CommandError::DuplicateField(name) => write!(f, "Duplicate field in schema - {name}"),
             CommandError::Coded(line) => f.write_str(line),
         }
     }

@@ -13,7 +13,7 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::search::Budget;
 use crate::search::catalog::{self, Catalog, Stamp};
 use crate::search::index::{DocId, Index};
-use crate::search::schema::Schema;
+use crate::search::schema::{Definition, Schema};
 
 use super::{DbIndex, Events, Keyspace, OnDue};
 
@@ -175,13 +175,11 @@ impl Keyspace {
         self.index_changed_keys();
         let is_empty = self.dbs[0].table().is_empty();
         let mut old: Vec<_> = std::mem::take(&mut self.indexes.all).into_iter().map(Some).collect();
-        for schema in catalog.definitions().iter().map(|definition| &definition.schema) {
-            let extension = catalog.extension(&schema.name);
+        for Definition { schema, synonyms, .. } in catalog.definitions() {
             let kept = self.indexes.catalog.position(&schema.name).and_then(|position| {
                 old[position].take_if(|live| {
-                    live.index.extension().reads_like(extension)
-                        && (catalog::is_same(live.index.schema(), schema)
-                            || schema.alter_arguments(live.index.schema()).is_some())
+                    catalog::is_same(live.index.schema(), schema)
+                        || schema.alter_arguments(live.index.schema()).is_some()
                 })
             });
             let (mut live, needs_scan) = match kept {
@@ -197,7 +195,7 @@ impl Keyspace {
                     (live, !schema.skips_initial_scan || origin == Origin::Copy)
                 }
             };
-            live.index.set_extension(extension.clone());
+            live.index.set_synonyms(synonyms.clone());
             if needs_scan && !is_empty {
                 live.scan_all(origin);
             }

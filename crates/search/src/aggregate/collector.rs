@@ -244,7 +244,7 @@ impl<'b> Document<'_, 'b> {
             }
             Source::AllFields => self.entry(budget).map(|entry| {
                 let fields = all_fields(entry, now_ms, request.options.dialect).into_iter();
-                let fields = fields.filter(|(name, _)| !self.index.extension().hides(name));
+                let fields = fields.filter(|(name, _)| !self.index.schema().hides(name));
                 Value::List(
                     fields.flat_map(|(name, value)| [name, value]).map(|text| Value::Text(text.into())).collect(),
                 )

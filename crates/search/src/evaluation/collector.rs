@@ -29,7 +29,7 @@ impl Plan {
             Request::Hybrid(request) => Work::Hybrid(hybrid::Collector::new(request, index)?.into()),
             Request::TagValues(field) => Work::TagValues(tag_values::Collector::new(field)),
             Request::Spelling(request) => Work::Spelling(spelling::Collector::new(request).into()),
-            Request::Info(_) => return Ok(None),
+            Request::Info => return Ok(None),
         };
         let profile = self.is_profiled.then(Profile::default);
         Ok(Some(Collector { work, profile }))

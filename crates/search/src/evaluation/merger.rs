@@ -7,7 +7,6 @@ use crate::aggregate::{self, hybrid};
 use crate::base::number::format_f64;
 use crate::index::{spelling, tag_values};
 use crate::resp::{CommandError, Reply};
-use crate::schema::extension::Extension;
 use crate::schema::info::{self, Summary};
 use crate::schema::{Definition, Schema};
 use crate::{Budget, Progress, results};
@@ -26,7 +25,7 @@ enum Work {
     Hybrid(Box<hybrid::Merger>),
     TagValues(tag_values::Merger),
     Spelling(Box<spelling::Merger>),
-    Info { schema: Arc<Schema>, extension: Arc<Extension>, summary: Box<Summary>, all_cursors: u64 },
+    Info { schema: Arc<Schema>, summary: Box<Summary>, all_cursors: u64 },
 }
 
 /// The outcomes of the shards, by type. Only the fields that belong to the request are filled.
@@ -61,7 +60,7 @@ impl Plan {
             Request::Hybrid(request) => Work::Hybrid(hybrid::Merger::new(request, outcomes.hybrids)?.into()),
             Request::TagValues(_) => Work::TagValues(tag_values::Merger::new(outcomes.tag_values)),
             Request::Spelling(request) => Work::Spelling(spelling::Merger::new(request, outcomes.spellings).into()),
-            Request::Info(extension) => outcomes.into_info(definition, extension),
+            Request::Info => outcomes.into_info(definition),
         };
         Ok(Merger { work, profiles, has_begun_reply: false })
     }
@@ -75,7 +74,7 @@ impl Outcomes {
             (Request::Hybrid(_), Outcome::Hybrid(partial)) => self.hybrids.push(partial),
             (Request::TagValues(_), Outcome::TagValues(partial)) => self.tag_values.push(partial),
             (Request::Spelling(_), Outcome::Spelling(partial)) => self.spellings.push(partial),
-            (Request::Info(_), Outcome::Info { summary, all_cursors }) => self.add_summary(all_cursors, summary),
+            (Request::Info, Outcome::Info { summary, all_cursors }) => self.add_summary(all_cursors, summary),
             _ => return Err(unexpected_result()),
         }
         Ok(())
@@ -89,9 +88,9 @@ impl Outcomes {
         }
     }
 
-    fn into_info(self, definition: &Definition, extension: Arc<Extension>) -> Work {
+    fn into_info(self, definition: &Definition) -> Work {
         let summary = Box::new(self.summary.unwrap_or_default());
-        Work::Info { schema: definition.schema.clone(), extension, summary, all_cursors: self.all_cursors }
+        Work::Info { schema: definition.schema.clone(), summary, all_cursors: self.all_cursors }
     }
 }
 
@@ -131,8 +130,8 @@ impl Merger {
             Work::Hybrid(merger) => merger.write(reply, milliseconds(elapsed_us()), budget),
             Work::TagValues(merger) => merger.write(reply, budget),
             Work::Spelling(merger) => merger.write(reply, budget),
-            Work::Info { schema, extension, summary, all_cursors } => {
-                info::write_extended(schema, extension, summary, *all_cursors, reply);
+            Work::Info { schema, summary, all_cursors } => {
+                info::write(schema, summary, *all_cursors, reply);
                 Progress::Done
             }
         };

@@ -9,7 +9,6 @@ mod wire;
 
 use std::borrow::Cow;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +18,6 @@ use super::catalog::Catalog;
 use super::index::{spelling, tag_values};
 use super::plan::Kind;
 use super::results;
-use super::schema::extension::Extension;
 use super::schema::info::Summary;
 use super::schema::{FieldId, Schema};
 use crate::resp::CommandError;
@@ -49,7 +47,7 @@ enum Request {
     Hybrid(Rc<hybrid::Request>),
     TagValues(FieldId),
     Spelling(Rc<spelling::Request>),
-    Info(Arc<Extension>),
+    Info,
 }
 
 /// The result of one shard.
@@ -117,7 +115,7 @@ impl Plan {
             (SPELLCHECK, _) => Request::Spelling(spelling::Request::parse(catalog, schema, args)?.into()),
             (_, Kind::Search) => Request::Search(results::Request::parse(schema, args)?.into()),
             (_, Kind::Aggregate) => Request::Aggregate(aggregate::Request::parse(schema, args)?.into()),
-            (_, Kind::Info) => Request::Info(catalog.extension(&schema.name).clone()),
+            (_, Kind::Info) => Request::Info,
             (_, Kind::TagValues) => {
                 let field = take_value(&mut args, "the field")?;
                 Request::TagValues(tag_values::parse_field(schema, field)?)
@@ -152,7 +150,7 @@ impl Plan {
             Request::Aggregate(request) => request.timeout_ms(),
             Request::Hybrid(request) => request.timeout_ms(),
             Request::Spelling(request) => request.timeout_ms,
-            Request::TagValues(_) | Request::Info(_) => None,
+            Request::TagValues(_) | Request::Info => None,
         }
     }
 
@@ -162,7 +160,7 @@ impl Plan {
     }
 
     pub fn is_info(&self) -> bool {
-        matches!(self.request, Request::Info(_))
+        matches!(self.request, Request::Info)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The encoding of a shard's result for another node.
 //!
-//! Nodes exchange a `Partial`, which is released and cannot gain a variant. A result that `Partial` cannot express is
+//! Nodes exchange a `Partial`, whose variants are fixed by the protocol. A result that `Partial` cannot express is
 //! serialized as an `Envelope`, whose bytes take the place of the rows in a `Partial::Aggregate`. The receiver knows
 //! from its own request which of the two forms to expect.
 
@@ -56,7 +56,7 @@ impl ShardResult {
 fn needs_envelope(plan: &Plan) -> bool {
     match plan.request {
         Request::Search(_) | Request::Aggregate(_) | Request::TagValues(_) => plan.is_profiled,
-        Request::Hybrid(_) | Request::Spelling(_) | Request::Info(_) => true,
+        Request::Hybrid(_) | Request::Spelling(_) | Request::Info => true,
     }
 }
 

@@ -6,7 +6,6 @@ use smallvec::SmallVec;
 
 use super::geohash;
 use crate::base::number::parse_f64;
-use crate::schema::extension::Extension;
 use crate::schema::{Field, FieldId, FieldKind, KeyType, Language, Schema, VectorSpec};
 use crate::storage::EntryRef;
 use crate::storage::listpack::Element;
@@ -55,12 +54,12 @@ pub(crate) struct Values<'a> {
 }
 
 impl Extractor {
-    pub(crate) fn new(schema: &Schema, extension: &Extension) -> Extractor {
+    pub(crate) fn new(schema: &Schema) -> Extractor {
         let compile = |text: &Vec<u8>| (schema.key_type == KeyType::Json).then(|| Path::parse(text).ok()).flatten();
         Extractor {
             paths: schema.fields.iter().map(|field| compile(&field.identifier)).collect(),
             score_path: schema.score_field.as_ref().and_then(compile),
-            language_path: extension.language_field.as_ref().and_then(compile),
+            language_path: schema.language_field.as_ref().and_then(compile),
         }
     }
 
@@ -69,13 +68,12 @@ impl Extractor {
     pub(crate) fn extract<'a>(
         &'a self,
         schema: &Schema,
-        extension: &Extension,
         entry: EntryRef<'a>,
         budget: &mut Budget,
     ) -> Option<Result<Content<'a>, String>> {
         budget.spend(100 * schema.fields.len());
         let content = match schema.key_type {
-            KeyType::Hash => from_hash(schema, extension, HashRef::of(entry)?),
+            KeyType::Hash => from_hash(schema, HashRef::of(entry)?),
             KeyType::Json => self.read_json(schema, json::read(entry)?, budget),
         };
         Some(content.map(|content| Content {
@@ -109,7 +107,7 @@ impl Extractor {
     }
 }
 
-fn from_hash<'a>(schema: &Schema, extension: &Extension, hash: HashRef<'a>) -> Result<Content<'a>, String> {
+fn from_hash<'a>(schema: &Schema, hash: HashRef<'a>) -> Result<Content<'a>, String> {
     let mut content = Content { fields: Vec::with_capacity(schema.fields.len()), ..Content::default() };
     for (id, field) in (0..).zip(&schema.fields) {
         let Some(found) = hash.get(&field.identifier) else {
@@ -128,8 +126,8 @@ fn from_hash<'a>(schema: &Schema, extension: &Extension, hash: HashRef<'a>) -> R
     }
     let value_of = |name: &Option<Vec<u8>>| Some(text_of(hash.get(name.as_ref()?)?.value));
     content.score = value_of(&schema.score_field).and_then(|text| parse_f64(&text));
-    content.language = value_of(&extension.language_field).and_then(|name| Language::parse(&name).ok());
-    content.payload = value_of(&extension.payload_field);
+    content.language = value_of(&schema.language_field).and_then(|name| Language::parse(&name).ok());
+    content.payload = value_of(&schema.payload_field);
     if hash.len() <= EXPIRING_FIELDS_MAX {
         content.expire_at = hash.iter().try_fold(i64::MIN, |last, field| Some(last.max(field.expire_at?)));
     }

@@ -28,9 +28,9 @@ use std::sync::Arc;
 pub(crate) use full_text::stem;
 pub use matcher::{Match, Matcher, Word};
 
-use super::schema::extension::Extension;
 use super::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 use super::vector::VectorIndex;
+use super::vocabulary::Synonyms;
 use super::{Budget, text};
 use crate::storage::EntryRef;
 use column::{Cell, Column, SmallBytes};
@@ -54,7 +54,7 @@ pub type DocId = u32;
 /// A search index.
 pub struct Index {
     schema: Arc<Schema>,
-    extension: Arc<Extension>,
+    synonyms: Arc<Synonyms>,
     extractor: Extractor,
     seed: u64,
     documents: Documents,
@@ -138,8 +138,8 @@ impl Index {
     /// An empty index. The seed keys its hash tables.
     pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
         let mut index = Index {
-            extension: Arc::default(),
-            extractor: Extractor::new(&schema, &Extension::default()),
+            synonyms: Arc::default(),
+            extractor: Extractor::new(&schema),
             seed,
             documents: Documents::new(seed),
             text: TextIndex::new(schema.language, seed),
@@ -158,21 +158,13 @@ impl Index {
 
     /// Switches to a schema that extends the current one with more fields. The caller must then update every key again.
     pub fn extend(&mut self, schema: Arc<Schema>) {
-        self.extractor = Extractor::new(&schema, &self.extension);
+        self.extractor = Extractor::new(&schema);
         self.schema = schema;
         self.add_fields();
     }
 
-    pub fn extension(&self) -> &Extension {
-        &self.extension
-    }
-
-    /// Unless the index is empty, the new extension must read documents like the current one.
-    pub fn set_extension(&mut self, extension: Arc<Extension>) {
-        if !extension.reads_like(&self.extension) {
-            self.extractor = Extractor::new(&self.schema, &extension);
-        }
-        self.extension = extension;
+    pub fn set_synonyms(&mut self, synonyms: Arc<Synonyms>) {
+        self.synonyms = synonyms;
     }
 
     /// Hides a document whose key is about to be deleted, in an index that is about to be dropped. Its values stay in
@@ -194,8 +186,8 @@ impl Index {
     /// indexed, which counts as an indexing failure.
     pub fn update(&mut self, key: &[u8], entry: Option<EntryRef<'_>>, budget: &mut Budget) {
         budget.spend(200);
-        let Index { schema, extension, extractor, documents, text, fields, .. } = self;
-        let mut extracted = entry.and_then(|entry| extractor.extract(schema, extension, entry, budget));
+        let Index { schema, extractor, documents, text, fields, .. } = self;
+        let mut extracted = entry.and_then(|entry| extractor.extract(schema, entry, budget));
         let dictionaries = fields.iter().filter_map(FieldIndex::dictionary).chain([text.words()]);
         if dictionaries.map(Dictionary::terms).chain([&documents.keys]).any(|ids| ids.len() >= IDS_MAX) {
             extracted = extracted.map(|_| Err("The index has too many documents or terms".into()));

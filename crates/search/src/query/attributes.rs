@@ -3,7 +3,7 @@
 use super::lexer::{Form, Term, Token, unescape};
 use super::parser::{Parsed, Parser};
 use super::{K_MAX, Knn, Node, Proximity};
-use crate::arguments::{check_limit, excerpt, is_keyword, lookup, parse_count, unsupported};
+use crate::arguments::{check_limit, excerpt, is_keyword, lookup, parse_count};
 use crate::base::number::parse_f64;
 use crate::resp::CommandError;
 use crate::schema::EF_RUNTIME_MAX;
@@ -34,7 +34,7 @@ impl<'a> Parser<'a> {
                     proximity.is_ordered = lookup(&BOOLEANS, &attribute.value).ok_or_else(|| attribute.invalid())?;
                 }
                 (b"phonetic", _) if is_keyword(&attribute.value, "false") => {}
-                (b"phonetic", _) => return Err(unsupported("$phonetic")),
+                (b"phonetic", _) => return Err(CommandError::unsupported("$phonetic")),
                 _ => return Err(attribute.unknown()),
             }
         }

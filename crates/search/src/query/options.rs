@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{PARAMETERS_MAX, Proximity, Scorer};
 use crate::arguments::{
     check_limit, excerpt, invalid_value, is_keyword, keyword_of, lookup, refuse_unsupported, take_count, take_list,
-    take_value, unsupported,
+    take_value,
 };
 use crate::base::number::parse_i64;
 use crate::resp::CommandError;
@@ -119,8 +119,8 @@ impl QueryOptions {
             b"PAYLOAD" => self.payload = take_value(&mut rest, "PAYLOAD")?.to_vec(),
             b"EXPANDER" => {
                 let name = take_value(&mut rest, "EXPANDER")?;
-                self.expander =
-                    lookup(&EXPANDERS, name).ok_or_else(|| unsupported(&format!("EXPANDER {}", excerpt(name))))?;
+                self.expander = lookup(&EXPANDERS, name)
+                    .ok_or_else(|| CommandError::unsupported(&format!("EXPANDER {}", excerpt(name))))?;
             }
             b"TIMEOUT" => {
                 let timeout_ms = take_count(&mut rest, "TIMEOUT")
@@ -140,7 +140,7 @@ impl QueryOptions {
             b"FORMAT" => {
                 let format = take_value(&mut rest, "FORMAT")?;
                 if !is_keyword(format, "STRING") {
-                    return Err(unsupported(&format!("FORMAT {}", excerpt(format))));
+                    return Err(CommandError::unsupported(&format!("FORMAT {}", excerpt(format))));
                 }
             }
             _ => return refuse_unsupported(option, &UNSUPPORTED_OPTIONS).map(|()| false),

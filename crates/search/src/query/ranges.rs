@@ -5,7 +5,7 @@ use std::ops::Bound;
 use super::Node;
 use super::lexer::{Form, Located, Term, Token};
 use super::parser::Parser;
-use crate::arguments::{excerpt, lookup, take_number, take_value, unsupported};
+use crate::arguments::{excerpt, lookup, take_number, take_value};
 use crate::base::number::parse_f64;
 use crate::resp::CommandError;
 use crate::schema::{Field, FieldId, FieldKind, Schema};
@@ -41,7 +41,7 @@ impl Parser<'_> {
         self.expect(b':')?;
         self.expect(b'[')?;
         if let Some(operator) = SHAPE_OPERATORS.iter().find(|operator| self.is_at_keyword(operator)) {
-            return Err(unsupported(operator));
+            return Err(CommandError::unsupported(operator));
         }
         let is_vector_range = !self.is_dialect_1() && self.is_at_keyword("VECTOR_RANGE");
         let node = if is_vector_range { self.vector_range(name)? } else { self.numbers(name)? };

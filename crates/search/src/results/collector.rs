@@ -217,8 +217,7 @@ impl Collector {
         if layout.has_all_fields {
             let schema = index.schema();
             let is_hidden = |name: &[u8]| {
-                schema.key_type == KeyType::Hash
-                    && (schema.score_field.as_deref() == Some(name) || index.extension().hides(name))
+                schema.key_type == KeyType::Hash && (schema.score_field.as_deref() == Some(name) || schema.hides(name))
             };
             visit_fields(entry, now_ms, self.request.options.dialect, |name, value| {
                 let is_shown = !is_hidden(name) && layout.columns.iter().all(|(column, _)| column != name);

@@ -1,14 +1,12 @@
 //! Parses the arguments of FT.CREATE and FT.ALTER, and generates them from a schema.
 
-use super::extension::Extension;
 use super::{
     DEFINITION_BYTES_MAX, FIELDS_MAX, Field, KeyType, Language, PREFIXES_MAX, STOP_WORDS_MAX, Schema, TEXT_FIELDS_MAX,
 };
 use crate::arguments::{
     Arguments, check_limit, excerpt, is_keyword, keyword_of, lookup, refuse_unsupported, take_keyword, take_list,
-    take_number, take_value, unsupported,
+    take_number, take_value,
 };
-use crate::error::duplicate_field;
 use crate::resp::CommandError;
 use crate::text::lowercase;
 
@@ -17,19 +15,14 @@ const UNSUPPORTED_OPTIONS: [&str; 5] = ["FILTER", "TEMPORARY", "NOOFFSETS", "NOF
 impl Schema {
     /// Parses the arguments of FT.CREATE. `argv` starts with the index name.
     pub fn parse(argv: &[&[u8]]) -> Result<Schema, CommandError> {
-        Ok(Schema::parse_extended(argv)?.0)
-    }
-
-    pub(crate) fn parse_extended(argv: &[&[u8]]) -> Result<(Schema, Extension), CommandError> {
-        let (schema, extension) = parse_create(argv)?;
-        Ok((schema.checked(&extension)?, extension))
+        parse_create(argv)?.checked()
     }
 
     /// Returns the schema that results from FT.ALTER. `argv` holds the arguments after the index name.
-    pub(crate) fn altered(&self, extension: &mut Extension, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
+    pub(crate) fn altered(&self, mut argv: &[&[u8]]) -> Result<Schema, CommandError> {
         check_size(argv)?;
         if take_keyword(&mut argv, "SKIPINITIALSCAN") {
-            return Err(unsupported("SKIPINITIALSCAN in FT.ALTER"));
+            return Err(CommandError::unsupported("SKIPINITIALSCAN in FT.ALTER"));
         }
         if !take_keyword(&mut argv, "SCHEMA") {
             return Err(CommandError::coded("ALTER must be followed by SCHEMA"));
@@ -38,16 +31,12 @@ impl Schema {
             return Err(CommandError::coded("Unknown action passed to ALTER SCHEMA"));
         }
         let mut schema = self.clone();
-        schema.add_fields(extension, argv)?;
-        schema.checked(extension)
+        schema.add_fields(argv)?;
+        schema.checked()
     }
 
     /// The arguments of an FT.CREATE that defines this index, from the index name on.
     pub fn arguments(&self) -> Vec<Vec<u8>> {
-        self.arguments_with(&Extension::default())
-    }
-
-    pub(crate) fn arguments_with(&self, extension: &Extension) -> Vec<Vec<u8>> {
         let mut out = vec![self.name.clone(), "ON".into(), keyword_of(&KeyType::NAMES, self.key_type).into()];
         push_list(&mut out, "PREFIX", &self.prefixes);
         if self.language != Language::default() {
@@ -56,7 +45,7 @@ impl Schema {
         if self.default_score != 1.0 {
             out.extend(["SCORE".into(), format!("{:?}", self.default_score).into()]);
         }
-        let fields = [&self.score_field, &extension.language_field, &extension.payload_field];
+        let fields = [&self.score_field, &self.language_field, &self.payload_field];
         for (option, field) in ["SCORE_FIELD", "LANGUAGE_FIELD", "PAYLOAD_FIELD"].into_iter().zip(fields) {
             out.extend(field.iter().flat_map(|field| [option.into(), field.clone()]));
         }
@@ -70,23 +59,19 @@ impl Schema {
             out.push("MAXTEXTFIELDS".into());
         }
         out.push("SCHEMA".into());
-        self.push_fields(extension, 0, &mut out);
+        self.push_fields(0, &mut out);
         out
     }
 
     /// The arguments, after the index name, of the FT.ALTER that turns `older` into this schema. None if no FT.ALTER
     /// can do that.
     pub fn alter_arguments(&self, older: &Schema) -> Option<Vec<Vec<u8>>> {
-        self.alter_arguments_with(&Extension::default(), older)
-    }
-
-    pub(crate) fn alter_arguments_with(&self, extension: &Extension, older: &Schema) -> Option<Vec<Vec<u8>>> {
         let (kept, added) = self.fields.split_at_checked(older.fields.len())?;
         if added.is_empty() || (Schema { fields: kept.to_vec(), ..self.clone() }) != *older {
             return None;
         }
         let mut out = vec!["SCHEMA".into(), "ADD".into()];
-        self.push_fields(extension, kept.len(), &mut out);
+        self.push_fields(kept.len(), &mut out);
         Some(out)
     }
 
@@ -96,35 +81,34 @@ impl Schema {
     }
 
     /// Converts the schema to FT.CREATE arguments and parses them again, which applies every limit and default.
-    pub(super) fn reparsed(&self, extension: &Extension) -> Result<Schema, CommandError> {
-        Ok(parse_create(&self.arguments_with(extension).iter().map(Vec::as_slice).collect::<Vec<_>>())?.0)
+    pub(super) fn reparsed(&self) -> Result<Schema, CommandError> {
+        parse_create(&self.arguments().iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 
     /// Checks that the schema is reproduced by parsing its own FT.CREATE arguments. That must hold, because definitions
     /// are replicated as arguments.
-    pub(super) fn checked(self, extension: &Extension) -> Result<Schema, CommandError> {
-        if self.reparsed(extension)? != self {
+    pub(super) fn checked(self) -> Result<Schema, CommandError> {
+        if self.reparsed()? != self {
             return Err(CommandError::err("a field name is ambiguous with a keyword of the schema"));
         }
         Ok(self)
     }
 
-    fn push_fields(&self, extension: &Extension, first: usize, out: &mut Vec<Vec<u8>>) {
-        for (id, field) in self.fields.iter().enumerate().skip(first) {
-            field.push_arguments(extension.vector(id), out);
+    fn push_fields(&self, first: usize, out: &mut Vec<Vec<u8>>) {
+        for field in &self.fields[first..] {
+            field.push_arguments(out);
         }
     }
 
-    fn add_fields(&mut self, extension: &mut Extension, mut args: Arguments<'_, '_>) -> Result<(), CommandError> {
+    fn add_fields(&mut self, mut args: Arguments<'_, '_>) -> Result<(), CommandError> {
         if args.is_empty() {
             return Err(CommandError::coded("Fields arguments are missing"));
         }
         while !args.is_empty() {
-            let (field, vector_options) = Field::parse(&mut args, self.key_type)?;
+            let field = Field::parse(&mut args, self.key_type)?;
             if self.field(&field.name).is_some() {
-                return Err(duplicate_field(excerpt(&field.name)));
+                return Err(CommandError::DuplicateField(excerpt(&field.name).into()));
             }
-            extension.set_vector(self.fields.len(), vector_options);
             self.fields.push(field);
             check_limit(self.fields.len(), FIELDS_MAX, "fields")?;
         }
@@ -132,7 +116,7 @@ impl Schema {
     }
 }
 
-fn parse_create(mut args: Arguments<'_, '_>) -> Result<(Schema, Extension), CommandError> {
+fn parse_create(mut args: Arguments<'_, '_>) -> Result<Schema, CommandError> {
     check_size(args)?;
     let mut schema = Schema {
         name: take_value(&mut args, "the index name")?.to_vec(),
@@ -141,29 +125,26 @@ fn parse_create(mut args: Arguments<'_, '_>) -> Result<(Schema, Extension), Comm
         language: Language::default(),
         default_score: 1.0,
         score_field: None,
+        language_field: None,
+        payload_field: None,
         stop_words: None,
         skips_initial_scan: false,
         fields: Vec::new(),
     };
-    let mut extension = Extension::default();
     while !take_keyword(&mut args, "SCHEMA") {
-        take_index_option(&mut schema, &mut extension, &mut args)?;
+        take_index_option(&mut schema, &mut args)?;
     }
     if schema.prefixes.is_empty() {
         schema.prefixes.push(Vec::new());
     }
-    for field in schema.score_field.iter().chain(&extension.language_field) {
+    for field in schema.score_field.iter().chain(&schema.language_field) {
         super::field::check_identifier(field, schema.key_type)?;
     }
-    schema.add_fields(&mut extension, args)?;
-    Ok((schema, extension))
+    schema.add_fields(args)?;
+    Ok(schema)
 }
 
-fn take_index_option(
-    schema: &mut Schema,
-    extension: &mut Extension,
-    args: &mut Arguments<'_, '_>,
-) -> Result<(), CommandError> {
+fn take_index_option(schema: &mut Schema, args: &mut Arguments<'_, '_>) -> Result<(), CommandError> {
     let option = *args.split_off_first().ok_or(CommandError::coded("No schema found"))?;
     match &option.to_ascii_uppercase()[..] {
         b"ON" => {
@@ -182,8 +163,8 @@ fn take_index_option(
             schema.default_score = score.ok_or(CommandError::coded("Invalid score"))?;
         }
         b"SCORE_FIELD" => schema.score_field = Some(take_value(args, "SCORE_FIELD")?.to_vec()),
-        b"LANGUAGE_FIELD" => extension.language_field = Some(take_value(args, "LANGUAGE_FIELD")?.to_vec()),
-        b"PAYLOAD_FIELD" => extension.payload_field = Some(take_value(args, "PAYLOAD_FIELD")?.to_vec()),
+        b"LANGUAGE_FIELD" => schema.language_field = Some(take_value(args, "LANGUAGE_FIELD")?.to_vec()),
+        b"PAYLOAD_FIELD" => schema.payload_field = Some(take_value(args, "PAYLOAD_FIELD")?.to_vec()),
         b"STOPWORDS" => {
             let words = take_list(args, "STOPWORDS")?;
             check_limit(words.len(), STOP_WORDS_MAX, "stop words")?;
@@ -247,7 +228,7 @@ pub(super) mod tests {
     }
 
     fn alter(schema: &Schema, line: &str) -> Result<Schema, CommandError> {
-        schema.altered(&mut Extension::default(), &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+        schema.altered(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 
     #[test]
@@ -272,7 +253,13 @@ pub(super) mod tests {
             Schema::from_line("i SCHEMA v VECTOR HNSW 6 DIM 4 TYPE float32 DISTANCE_METRIC l2").unwrap()
         );
         let algorithm = Algorithm::Hnsw { m: 16, ef_construction: 200, ef_runtime: 10, epsilon: 0.01 };
-        let spec = VectorSpec { element: Element::Float32, dim: 4, metric: Metric::L2, algorithm };
+        let spec = VectorSpec {
+            element: Element::Float32,
+            dim: 4,
+            metric: Metric::L2,
+            algorithm,
+            recorded: Default::default(),
+        };
         assert_eq!(schema.fields[0].kind, FieldKind::Vector(spec));
     }
 
@@ -343,11 +330,7 @@ pub(super) mod tests {
             let older = Schema { fields: schema.fields[..1].to_vec(), ..schema.clone() };
             if schema.fields.len() > 1 {
                 let arguments = schema.alter_arguments(&older).unwrap();
-                assert_eq!(
-                    older.altered(&mut Extension::default(), &slices(&arguments)).as_ref(),
-                    Ok(&schema),
-                    "{line}"
-                );
+                assert_eq!(older.altered(&slices(&arguments)).as_ref(), Ok(&schema), "{line}");
                 assert_eq!(older.alter_arguments(&schema), None);
                 assert_eq!(schema.alter_arguments(&Schema { name: "other".into(), ..older }), None);
             }

@@ -3,9 +3,8 @@
 //! The options of the type come first, then SORTABLE and NOINDEX. The order matters: after SORTABLE, `weight` is the
 //! name of the next field.
 
-use super::extension::VectorOptions;
 use super::{Field, FieldKind, KeyType, parse_vector, vector_arguments};
-use crate::arguments::{Arguments, excerpt, is_keyword, take_keyword, take_number, take_value, unsupported};
+use crate::arguments::{Arguments, excerpt, is_keyword, take_keyword, take_number, take_value};
 use crate::resp::CommandError;
 use crate::types::json::Path;
 
@@ -18,13 +17,10 @@ const OPTIONS: [&str; 11] = [
 
 impl Field {
     /// Consumes the definition of a field.
-    pub(super) fn parse(
-        args: &mut Arguments<'_, '_>,
-        key_type: KeyType,
-    ) -> Result<(Field, VectorOptions), CommandError> {
+    pub(super) fn parse(args: &mut Arguments<'_, '_>, key_type: KeyType) -> Result<Field, CommandError> {
         let identifier = take_value(args, "SCHEMA")?;
         let name = if take_keyword(args, "AS") { take_value(args, "AS")? } else { identifier };
-        let (kind, vector_options) = take_kind(args, name, key_type)?;
+        let kind = take_kind(args, name, key_type)?;
         let mut field = Field {
             identifier: identifier.to_vec(),
             name: name.to_vec(),
@@ -45,11 +41,11 @@ impl Field {
                 "Field `{name}` cannot be defined with both `NOINDEX` and `INDEXMISSING`"
             )));
         }
-        Ok((field, vector_options))
+        Ok(field)
     }
 
     /// Appends the arguments that define the field.
-    pub(super) fn push_arguments(&self, vector_options: VectorOptions, out: &mut Vec<Vec<u8>>) {
+    pub(super) fn push_arguments(&self, out: &mut Vec<Vec<u8>>) {
         out.push(self.identifier.clone());
         // Without AS, this identifier could be parsed as an option of the previous field.
         if self.name != self.identifier || OPTIONS.iter().any(|option| is_keyword(&self.identifier, option)) {
@@ -59,7 +55,7 @@ impl Field {
         match &self.kind {
             FieldKind::Text { weight, .. } => out.extend(["WEIGHT".into(), format!("{weight:?}").into()]),
             FieldKind::Tag { separator: Some(separator), .. } => out.extend(["SEPARATOR".into(), vec![*separator]]),
-            FieldKind::Vector(spec) => out.extend(vector_arguments(spec, vector_options).into_iter().map(Vec::from)),
+            FieldKind::Vector(spec) => out.extend(vector_arguments(spec).into_iter().map(Vec::from)),
             FieldKind::Tag { separator: None, .. } | FieldKind::Numeric | FieldKind::Geo => {}
         }
         let flags = [
@@ -94,7 +90,9 @@ impl Field {
                 }
             }
             FieldKind::Text { no_stem, .. } if take_option(args, "NOSTEM") => *no_stem = true,
-            FieldKind::Text { .. } if take_option(args, "PHONETIC") => return Err(unsupported("PHONETIC")),
+            FieldKind::Text { .. } if take_option(args, "PHONETIC") => {
+                return Err(CommandError::unsupported("PHONETIC"));
+            }
             FieldKind::Tag { separator, .. } if take_option(args, "SEPARATOR") => {
                 match take_value(args, "SEPARATOR")? {
                     &[byte] if byte != 0 => *separator = Some(byte),
@@ -148,11 +146,7 @@ fn take_option(args: &mut Arguments<'_, '_>, option: &str) -> bool {
     !is_identifier && take_keyword(args, option)
 }
 
-fn take_kind(
-    args: &mut Arguments<'_, '_>,
-    name: &[u8],
-    key_type: KeyType,
-) -> Result<(FieldKind, VectorOptions), CommandError> {
+fn take_kind(args: &mut Arguments<'_, '_>, name: &[u8], key_type: KeyType) -> Result<FieldKind, CommandError> {
     let Some(kind) = args.split_off_first() else {
         return Err(CommandError::coded(format!("Field `{}` does not have a type", excerpt(name))));
     };
@@ -161,9 +155,9 @@ fn take_kind(
         b"TAG" => FieldKind::Tag { separator: (key_type == KeyType::Hash).then_some(b','), is_case_sensitive: false },
         b"NUMERIC" => FieldKind::Numeric,
         b"GEO" => FieldKind::Geo,
-        b"VECTOR" => return parse_vector(args).map(|(spec, options)| (FieldKind::Vector(spec), options)),
-        b"GEOSHAPE" => return Err(unsupported("GEOSHAPE")),
+        b"VECTOR" => FieldKind::Vector(parse_vector(args)?),
+        b"GEOSHAPE" => return Err(CommandError::unsupported("GEOSHAPE")),
         _ => return Err(CommandError::coded(format!("Invalid field type for field `{}`", excerpt(name)))),
     };
-    Ok((kind, VectorOptions::default()))
+    Ok(kind)
 }

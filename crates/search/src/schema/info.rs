@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::extension::{Extension, VectorOptions};
 use super::vector::algorithm_name;
-use super::{Algorithm, Definition, Element, Field, FieldKind, KeyType, Language, Metric, Schema};
+use super::{Algorithm, Element, Field, FieldKind, KeyType, Language, Metric, Schema};
 use crate::arguments::keyword_of;
 use crate::base::number::format_f64;
 use crate::resp::Reply;
@@ -65,24 +64,13 @@ impl Summary {
     }
 }
 
-/// Writes the reply of FT.INFO.
-pub fn write(definition: &Definition, summary: &Summary, reply: &mut Reply<'_>) {
-    write_extended(&definition.schema, &Extension::default(), summary, summary.cursors, reply);
-}
-
-/// Like `write`. `all_cursors` is the number of open cursors on all indexes.
-pub(crate) fn write_extended(
-    schema: &Schema,
-    extension: &Extension,
-    summary: &Summary,
-    all_cursors: u64,
-    reply: &mut Reply<'_>,
-) {
-    let attributes = schema.fields.iter().enumerate().map(|(id, field)| attribute(field, extension.vector(id)));
+/// Writes the reply of FT.INFO. `all_cursors` is the number of open cursors on all indexes.
+pub(crate) fn write(schema: &Schema, summary: &Summary, all_cursors: u64, reply: &mut Reply<'_>) {
+    let attributes = schema.fields.iter().map(attribute);
     let mut pairs = vec![
         ("index_name", Item::Name(&schema.name)),
         ("index_options", Item::List(Vec::new())),
-        ("index_definition", index_definition(schema, extension)),
+        ("index_definition", index_definition(schema)),
         ("attributes", Item::List(attributes.collect())),
     ];
     pairs.extend(statistics(summary, all_cursors));
@@ -99,7 +87,7 @@ pub(crate) fn write_extended(
     Item::Map(pairs).write(reply);
 }
 
-fn index_definition<'a>(schema: &'a Schema, extension: &'a Extension) -> Item<'a> {
+fn index_definition(schema: &Schema) -> Item<'_> {
     let mut pairs = vec![
         ("key_type", name(keyword_of(&KeyType::NAMES, schema.key_type))),
         ("prefixes", Item::List(schema.prefixes.iter().map(|prefix| Item::Name(prefix)).collect())),
@@ -107,14 +95,14 @@ fn index_definition<'a>(schema: &'a Schema, extension: &'a Extension) -> Item<'a
     if schema.language != Language::default() {
         pairs.push(("default_language", name(schema.language.name())));
     }
-    pairs.extend(extension.language_field.as_deref().map(|field| ("language_field", Item::Name(field))));
+    pairs.extend(schema.language_field.as_deref().map(|field| ("language_field", Item::Name(field))));
     pairs.push(("default_score", Item::Number(schema.default_score)));
     pairs.extend(schema.score_field.as_deref().map(|field| ("score_field", Item::Name(field))));
-    pairs.extend(extension.payload_field.as_deref().map(|field| ("payload_field", Item::Name(field))));
+    pairs.extend(schema.payload_field.as_deref().map(|field| ("payload_field", Item::Name(field))));
     Item::Map(pairs)
 }
 
-fn attribute(field: &Field, options: VectorOptions) -> Item<'_> {
+fn attribute(field: &Field) -> Item<'_> {
     let mut pairs = vec![
         ("identifier", Item::Name(&field.identifier)),
         ("attribute", Item::Name(&field.name)),
@@ -125,26 +113,26 @@ fn attribute(field: &Field, options: VectorOptions) -> Item<'_> {
         FieldKind::Tag { separator, .. } => pairs.push(("SEPARATOR", Item::Name(separator.as_slice()))),
         FieldKind::Vector(spec) => {
             pairs.extend([
-                ("algorithm", name(algorithm_name(spec, options))),
+                ("algorithm", name(algorithm_name(spec))),
                 ("data_type", name(keyword_of(&Element::NAMES, spec.element))),
                 ("dim", Item::Count(spec.dim as u64)),
                 ("distance_metric", name(keyword_of(&Metric::NAMES, spec.metric))),
             ]);
             if let Algorithm::Hnsw { m, ef_construction, .. } = spec.algorithm {
-                let counts = match options.vamana_degree {
+                let counts = match spec.recorded.vamana_degree {
                     Some(degree) => [("graph_max_degree", degree), ("construction_window_size", ef_construction)],
                     None => [("M", m), ("ef_construction", ef_construction)],
                 };
                 pairs.extend(counts.map(|(option, count)| (option, Item::Count(count as u64))));
             }
-            match options.compression {
+            match spec.recorded.compression {
                 Some((compression, threshold)) => pairs.extend([
                     ("compression", name(compression)),
                     ("training_threshold", Item::Count(threshold as u64)),
                 ]),
-                None => pairs.extend(options.vamana_degree.map(|_| ("compression", name("NO_COMPRESSION")))),
+                None => pairs.extend(spec.recorded.vamana_degree.map(|_| ("compression", name("NO_COMPRESSION")))),
             }
-            pairs.extend(options.reduce.map(|dim| ("reduced_dim", Item::Count(dim as u64))));
+            pairs.extend(spec.recorded.reduce.map(|dim| ("reduced_dim", Item::Count(dim as u64))));
         }
         FieldKind::Numeric | FieldKind::Geo => {}
     }
@@ -253,8 +241,7 @@ mod tests {
 
     fn info(schema: Schema, proto: Proto) -> String {
         let mut out = Output::default();
-        let definition = Definition { schema: schema.into(), aliases: Vec::new() };
-        write(&definition, &Summary { documents: 7, ..Summary::default() }, &mut Reply::new(&mut out, proto));
+        write(&schema, &Summary { documents: 7, ..Summary::default() }, 0, &mut Reply::new(&mut out, proto));
         String::from_utf8(out.into_vec()).unwrap().replace("\r\n", " ")
     }
 

@@ -4,7 +4,6 @@
 //! and discarded, so two definitions are equal if they behave equally.
 
 mod create;
-pub mod extension;
 mod field;
 pub mod info;
 pub mod rdb;
@@ -14,8 +13,9 @@ use std::sync::Arc;
 
 pub(crate) use vector::{parse_vector, vector_arguments};
 
-use super::arguments::{excerpt, keyword_of, lookup, unsupported};
+use super::arguments::{excerpt, keyword_of, lookup};
 use crate::resp::CommandError;
+use crate::vocabulary::Synonyms;
 
 /// The maximum number of fields of an index.
 pub(crate) const FIELDS_MAX: usize = 1024;
@@ -36,11 +36,19 @@ pub(crate) const EF_CONSTRUCTION_MAX: usize = 4096;
 /// The largest EF_RUNTIME of an HNSW field or a query.
 pub(crate) const EF_RUNTIME_MAX: usize = 1_000_000;
 
-/// An index with its aliases, as it is saved and replicated.
+/// An index with its aliases and synonyms, as it is saved and replicated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Definition {
     pub schema: Arc<Schema>,
     pub aliases: Vec<Vec<u8>>,
+    pub synonyms: Arc<Synonyms>,
+}
+
+impl Definition {
+    /// A definition without aliases and synonyms.
+    pub fn new(schema: Arc<Schema>) -> Definition {
+        Definition { schema, aliases: Vec::new(), synonyms: Arc::default() }
+    }
 }
 
 /// The position of a field in `Schema::fields`. FT.ALTER only appends fields, so it is stable.
@@ -99,6 +107,10 @@ pub struct Schema {
     pub default_score: f64,
     /// The hash field or JSON path that holds a document's score.
     pub score_field: Option<Vec<u8>>,
+    /// The hash field or JSON path that names the language in which a document is stemmed.
+    pub language_field: Option<Vec<u8>>,
+    /// The hash field that holds a document's payload.
+    pub payload_field: Option<Vec<u8>>,
     /// The stop words; None for the default list.
     pub stop_words: Option<Vec<Vec<u8>>>,
     /// SKIPINITIALSCAN: keys that exist at creation are not indexed until they change.
@@ -142,6 +154,17 @@ pub struct VectorSpec {
     pub dim: usize,
     pub metric: Metric,
     pub algorithm: Algorithm,
+    pub recorded: RecordedOptions,
+}
+
+/// Options of a vector field that are only recorded and reported. The field is an uncompressed HNSW graph.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct RecordedOptions {
+    /// GRAPH_MAX_DEGREE, if the field was declared as SVS-VAMANA.
+    vamana_degree: Option<usize>,
+    /// COMPRESSION and TRAINING_THRESHOLD.
+    compression: Option<(&'static str, usize)>,
+    reduce: Option<usize>,
 }
 
 /// The type of a vector's components, numbered as in the RDB format.
@@ -171,6 +194,19 @@ pub enum Algorithm {
 }
 
 impl Schema {
+    /// Is this hash field omitted from a document's content, because it holds the language or the payload?
+    pub(crate) fn hides(&self, name: &[u8]) -> bool {
+        [&self.language_field, &self.payload_field].into_iter().flatten().any(|field| field == name)
+    }
+
+    /// The vector fields that have `RecordedOptions`, with their positions.
+    pub(crate) fn vectors_with_recorded_options(&self) -> impl Iterator<Item = (usize, &VectorSpec)> {
+        self.fields.iter().enumerate().filter_map(|(id, field)| match &field.kind {
+            FieldKind::Vector(spec) if spec.recorded != RecordedOptions::default() => Some((id, spec)),
+            _ => None,
+        })
+    }
+
     /// Does a key have one of the prefixes?
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
@@ -226,7 +262,7 @@ impl Language {
 
     /// The language with this name.
     pub fn parse(name: &[u8]) -> Result<Language, CommandError> {
-        lookup(&Language::NAMES, name).ok_or_else(|| unsupported(&format!("LANGUAGE {}", excerpt(name))))
+        lookup(&Language::NAMES, name).ok_or_else(|| CommandError::unsupported(&format!("LANGUAGE {}", excerpt(name))))
     }
 
     fn name(self) -> &'static str {

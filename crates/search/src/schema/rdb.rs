@@ -13,16 +13,16 @@
 
 use std::ops::RangeInclusive;
 
-use super::extension::{Extension, VectorOptions};
 use super::vector::{DEGREES, EPSILON, m_of_degree};
 use super::{
     Algorithm, Definition, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, Field, FieldKind, KeyType, Language, M_MAX,
-    Metric, Schema, VectorSpec,
+    Metric, RecordedOptions, Schema, VectorSpec,
 };
 use crate::arguments::{excerpt, keyword_of, lookup};
 use crate::base::log;
 use crate::catalog::Catalog;
 use crate::storage::module::{FieldReader, FieldWriter};
+use crate::vocabulary::Synonyms;
 
 /// The record's encoding version in RediSearch 2.8 and 2.10, which Redis 8 loads too.
 pub const VERSION_WRITTEN: u64 = 23;
@@ -92,9 +92,7 @@ struct Loader<'a> {
     fields: &'a mut dyn FieldReader,
     version: u64,
     buffer: Vec<u8>,
-    extension: Extension,
-    /// The number of fields read so far.
-    field_count: usize,
+    synonyms: Synonyms,
     /// The first unsupported feature that would change the results of queries.
     blocker: Option<&'static str>,
     /// The unsupported features that are ignored, because they change no query result.
@@ -106,39 +104,43 @@ struct Loader<'a> {
 pub fn save(catalog: &Catalog, out: &mut dyn FieldWriter) {
     out.number(catalog.definitions().len() as u64);
     for definition in catalog.definitions() {
-        save_index(definition, catalog.extension(&definition.schema.name), out);
+        save_index(definition, out);
     }
 }
 
 /// Reads the body of the module AUX record, which follows the record's "when" integer. An index with an unsupported
 /// feature is left out, or loaded without the feature if no result changes. Both cases add a message to `warnings`.
 pub fn load(fields: &mut dyn FieldReader, version: u64, warnings: &mut Vec<String>) -> Result<Catalog, &'static str> {
-    Ok(Catalog::extended(0, load_definitions(fields, version, warnings)?))
+    Ok(Catalog::new(0, load_definitions(fields, version, warnings)?))
 }
 
 fn load_definitions(
     fields: &mut dyn FieldReader,
     version: u64,
     warnings: &mut Vec<String>,
-) -> Result<Vec<(Definition, Extension)>, &'static str> {
+) -> Result<Vec<Definition>, &'static str> {
     let count = fields.number()?;
     if count > 0 && !VERSIONS_LOADED.contains(&version) {
         return Err("search index definitions of an unsupported version");
     }
     let mut definitions = Vec::new();
     for _ in 0..count {
-        let (buffer, extension) = Default::default();
-        let mut loader =
-            Loader { fields, version, buffer, extension, field_count: 0, blocker: None, ignored: Vec::new() };
+        let mut loader = Loader {
+            fields,
+            version,
+            buffer: Vec::new(),
+            synonyms: Synonyms::default(),
+            blocker: None,
+            ignored: Vec::new(),
+        };
         let schema = loader.schema()?;
         let aliases = loader.list(Loader::text)?;
         let name = log::user_data(&excerpt(&schema.name)).to_owned();
-        let extension = loader.extension;
         let checked = match loader.blocker {
             Some(feature) => Err(format!("{feature} is not supported")),
             None => schema
-                .reparsed(&extension)
-                .and_then(|it| it.checked(&extension))
+                .reparsed()
+                .and_then(Schema::checked)
                 .map_err(|error| log::user_data(&error.to_string()).to_owned()),
         };
         match checked {
@@ -146,7 +148,7 @@ fn load_definitions(
                 warnings.extend(loader.ignored.iter().map(|feature| {
                     format!("Search index '{name}' was loaded without {feature}, which is not supported")
                 }));
-                definitions.push((Definition { schema: schema.into(), aliases }, extension));
+                definitions.push(Definition { schema: schema.into(), aliases, synonyms: loader.synonyms.into() });
             }
             Err(reason) => warnings.push(format!("Search index '{name}' was not loaded: {reason}")),
         }
@@ -154,10 +156,10 @@ fn load_definitions(
     Ok(definitions)
 }
 
-fn save_index(definition: &Definition, extension: &Extension, out: &mut dyn FieldWriter) {
+fn save_index(definition: &Definition, out: &mut dyn FieldWriter) {
     let schema = &*definition.schema;
     save_text(&schema.name, out);
-    let synonyms = &extension.synonyms;
+    let synonyms = &definition.synonyms;
     out.number(index_flags(schema) | bits(&[(index_flag::SYNONYMS, synonyms.len() > 0)]));
     out.number(schema.fields.len() as u64);
     let mut sort_positions = 0..;
@@ -185,7 +187,7 @@ fn save_index(definition: &Definition, extension: &Extension, out: &mut dyn Fiel
     }
     save_text(keyword_of(&KeyType::NAMES, schema.key_type).as_bytes(), out);
     save_list(&schema.prefixes, out);
-    for optional in [&None, &extension.language_field, &schema.score_field, &extension.payload_field] {
+    for optional in [&None, &schema.language_field, &schema.score_field, &schema.payload_field] {
         save_optional(optional.as_ref(), out);
     }
     out.double(schema.default_score);
@@ -312,8 +314,6 @@ impl Loader<'_> {
         if flags & index_flag::SYNONYMS != 0 {
             self.synonyms()?;
         }
-        self.extension.language_field = language_field;
-        self.extension.payload_field = payload_field;
         self.skip_numbers(1)?;
 
         if filter.is_some() {
@@ -337,6 +337,8 @@ impl Loader<'_> {
             language: language.unwrap_or_default(),
             default_score,
             score_field,
+            language_field,
+            payload_field,
             stop_words,
             skips_initial_scan: flags & index_flag::SKIPINITIALSCAN != 0,
             fields,
@@ -372,7 +374,6 @@ impl Loader<'_> {
             }
             _ => return Err(MALFORMED),
         };
-        self.field_count += 1;
         Ok(kind.map(|kind| Field {
             identifier,
             name,
@@ -403,6 +404,7 @@ impl Loader<'_> {
             ef_runtime: ef_runtime.clamp(1, EF_RUNTIME_MAX as u64) as usize,
             epsilon: EPSILON,
         };
+        let mut recorded = RecordedOptions::default();
         let algorithm = match algorithm_number {
             algorithm::FLAT => {
                 self.skip_numbers(2 * usize::from(has_capacities))?;
@@ -422,8 +424,7 @@ impl Loader<'_> {
                 let [_compression, degree, construction_window, _reduce, search_window] = self.numbers()?;
                 self.fields.double()?;
                 let degree = degree.clamp(*DEGREES.start() as u64, *DEGREES.end() as u64) as usize;
-                let options = VectorOptions { vamana_degree: Some(degree), ..VectorOptions::default() };
-                self.extension.set_vector(self.field_count, options);
+                recorded.vamana_degree = Some(degree);
                 graph(m_of_degree(degree) as u64, construction_window, search_window)
             }
             _ => return Err(MALFORMED),
@@ -433,6 +434,7 @@ impl Loader<'_> {
             dim: dim.try_into().map_err(|_| MALFORMED)?,
             metric: Metric::NAMES.iter().find(|(_, it)| *it as u64 == metric).ok_or(MALFORMED)?.1,
             algorithm,
+            recorded,
         })
     }
 
@@ -441,7 +443,7 @@ impl Loader<'_> {
             let term = self.text()?;
             for _ in 0..self.fields.number()? {
                 let group = self.text()?;
-                if self.blocker.is_none() && self.extension.synonyms.insert(&group, &term).is_err() {
+                if self.blocker.is_none() && self.synonyms.insert(&group, &term).is_err() {
                     self.block("a synonym map of this size or with NUL bytes");
                 }
             }
@@ -584,21 +586,20 @@ mod tests {
     }
 
     fn definition(line: &str) -> Definition {
-        Definition { schema: Schema::from_line(line).unwrap().into(), aliases: Vec::new() }
+        Definition::new(Schema::from_line(line).unwrap().into())
     }
 
-    /// Saves definitions without extensions. Unlike those of a catalog, they may share names.
+    /// Unlike those of a catalog, these definitions may share names.
     fn save_plain(definitions: &[Definition], out: &mut dyn FieldWriter) {
         out.number(definitions.len() as u64);
         for definition in definitions {
-            save_index(definition, &Extension::default(), out);
+            save_index(definition, out);
         }
     }
 
     fn load_all(mut fields: Words, version: u64) -> (Vec<Definition>, Vec<String>) {
         let mut warnings = Vec::new();
-        let loaded = load_definitions(&mut fields, version, &mut warnings).unwrap();
-        let definitions = loaded.into_iter().map(|(definition, _)| definition).collect();
+        let definitions = load_definitions(&mut fields, version, &mut warnings).unwrap();
         assert!(fields.0.is_empty());
         (definitions, warnings)
     }
@@ -640,7 +641,7 @@ mod tests {
     fn synonyms_and_the_language_and_payload_fields_equal_those_of_redisearch() {
         let record = "1 'i~ 524627 1 't~ 0 1 0 -1 0 d1.0 'HASH~ 1 '~ 0 1 'l~ 0 1 'p~ d1.0 0 \
             2 'boy~ 1 'g1~ 'child~ 2 'g1~ 'g2~ -1000 0";
-        let catalog = Catalog::extended(0, load_definitions(&mut words(record), 23, &mut Vec::new()).unwrap());
+        let catalog = Catalog::new(0, load_definitions(&mut words(record), 23, &mut Vec::new()).unwrap());
         let commands: Vec<_> =
             catalog.commands().iter().map(|words| words.join(&b' ').escape_ascii().to_string()).collect();
         let create = "FT.CREATE i ON HASH PREFIX 1  LANGUAGE_FIELD l PAYLOAD_FIELD p SCHEMA t TEXT WEIGHT 1.0";
@@ -656,8 +657,8 @@ mod tests {
             "1 'i~ 32851 1 'v~ 0 16 0 -1 8 2 3 10240 0 2 1 0 8 40 250 0 20 d0.01 'HASH~ 1 '~ 0 0 0 0 d1.0 0 0 -1000 0";
         let line = "i SCHEMA v VECTOR SVS-VAMANA 12 TYPE FLOAT32 DIM 2 DISTANCE_METRIC IP GRAPH_MAX_DEGREE 40 \
             CONSTRUCTION_WINDOW_SIZE 250 SEARCH_WINDOW_SIZE 20";
-        let (loaded, extension) = load_definitions(&mut words(record), 25, &mut Vec::new()).unwrap().remove(0);
-        assert_eq!((loaded, extension.vector(0).vamana_degree), (definition(line), Some(40)));
+        let loaded = load_definitions(&mut words(record), 25, &mut Vec::new()).unwrap().remove(0);
+        assert_eq!(loaded, definition(line));
     }
 
     #[test]
@@ -680,8 +681,9 @@ mod tests {
     fn random_definitions_round_trip() {
         let mut rng = Rng::new(2);
         let schemas = (0..1000).filter_map(|_| Schema::from_line(&random_line(&mut rng)).ok());
-        let definitions: Vec<_> =
-            schemas.map(|schema| Definition { schema: schema.into(), aliases: vec!["x".into(), "y".into()] }).collect();
+        let definitions: Vec<_> = schemas
+            .map(|schema| Definition { aliases: vec!["x".into(), "y".into()], ..Definition::new(schema.into()) })
+            .collect();
         assert!(definitions.len() > 100);
         let mut saved = Words::default();
         save_plain(&definitions, &mut saved);
@@ -696,8 +698,8 @@ mod tests {
             let mut fields = words(RECORDED[rng.below(4) as usize].1);
             let position = rng.below(fields.0.len() as u64) as usize;
             fields.0[position] = replacements[rng.below(replacements.len() as u64) as usize].to_owned();
-            for (loaded, _) in load_definitions(&mut fields, 23, &mut Vec::new()).unwrap_or_default() {
-                assert_eq!(loaded.schema.reparsed(&Extension::default()).as_ref(), Ok(&*loaded.schema));
+            for loaded in load_definitions(&mut fields, 23, &mut Vec::new()).unwrap_or_default() {
+                assert_eq!(loaded.schema.reparsed().as_ref(), Ok(&*loaded.schema));
             }
         }
     }

@@ -2,8 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use super::extension::{TRAINING_THRESHOLD_DEFAULT, VAMANA_COMPRESSIONS, VectorOptions};
-use super::{Algorithm, DIM_MAX, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, M_MAX, Metric, VectorSpec};
+use super::{
+    Algorithm, DIM_MAX, EF_CONSTRUCTION_MAX, EF_RUNTIME_MAX, Element, M_MAX, Metric, RecordedOptions, VectorSpec,
+};
 use crate::arguments::{Arguments, excerpt, keyword_of, lookup, take_count, take_list, take_number, take_value};
 use crate::resp::CommandError;
 
@@ -12,8 +13,10 @@ pub(super) const EPSILON: f64 = 0.01;
 pub(super) const VAMANA: &str = "SVS-VAMANA";
 /// The lowest layer of an HNSW graph has 2 M links for each vector.
 pub(super) const DEGREES: RangeInclusive<usize> = 1..=2 * M_MAX;
+const VAMANA_COMPRESSIONS: [&str; 6] = ["LVQ8", "LVQ4", "LVQ4x4", "LVQ4x8", "LeanVec4x8", "LeanVec8x8"];
+const TRAINING_THRESHOLD_DEFAULT: usize = 10_240;
 
-pub(crate) fn parse_vector(args: &mut Arguments<'_, '_>) -> Result<(VectorSpec, VectorOptions), CommandError> {
+pub(crate) fn parse_vector(args: &mut Arguments<'_, '_>) -> Result<VectorSpec, CommandError> {
     let name = take_choice(args, "algorithm", &["FLAT", "HNSW", VAMANA].map(|name| (name, name)))?;
     let options = &mut take_list(args, "vector similarity number of parameters")?;
     let mut element = None;
@@ -67,6 +70,11 @@ pub(crate) fn parse_vector(args: &mut Arguments<'_, '_>) -> Result<(VectorSpec, 
             "FLAT" => Algorithm::Flat,
             _ => Algorithm::Hnsw { m, ef_construction, ef_runtime, epsilon: EPSILON },
         },
+        recorded: RecordedOptions {
+            vamana_degree,
+            compression: compression.map(|name| (name, threshold.unwrap_or(TRAINING_THRESHOLD_DEFAULT))),
+            reduce,
+        },
     };
     if (name == VAMANA || compression.is_some()) && !matches!(spec.element, Element::Float32 | Element::Float16) {
         return Err(CommandError::coded("SVS-VAMANA and COMPRESSION support only the types FLOAT32 and FLOAT16"));
@@ -77,12 +85,12 @@ pub(crate) fn parse_vector(args: &mut Arguments<'_, '_>) -> Result<(VectorSpec, 
     if reduce.is_some() && !compression.is_some_and(|name| name.starts_with("LeanVec")) {
         return Err(CommandError::coded("REDUCE is irrelevant when compression is not of type LeanVec"));
     }
-    let compression = compression.map(|name| (name, threshold.unwrap_or(TRAINING_THRESHOLD_DEFAULT)));
-    Ok((spec, VectorOptions { vamana_degree, compression, reduce }))
+    Ok(spec)
 }
 
 /// The inverse of `parse_vector`.
-pub(crate) fn vector_arguments(spec: &VectorSpec, options: VectorOptions) -> Vec<String> {
+pub(crate) fn vector_arguments(spec: &VectorSpec) -> Vec<String> {
+    let options = spec.recorded;
     let mut pairs = vec![
         ("TYPE", keyword_of(&Element::NAMES, spec.element).to_owned()),
         ("DIM", spec.dim.to_string()),
@@ -100,13 +108,13 @@ pub(crate) fn vector_arguments(spec: &VectorSpec, options: VectorOptions) -> Vec
         pairs.extend([("COMPRESSION", name.to_owned()), ("TRAINING_THRESHOLD", threshold.to_string())]);
     }
     pairs.extend(options.reduce.map(|dim| ("REDUCE", dim.to_string())));
-    let head = [algorithm_name(spec, options).to_owned(), (2 * pairs.len()).to_string()];
+    let head = [algorithm_name(spec).to_owned(), (2 * pairs.len()).to_string()];
     head.into_iter().chain(pairs.into_iter().flat_map(|(option, value)| [option.to_owned(), value])).collect()
 }
 
 /// The algorithm that the field was declared with.
-pub(super) fn algorithm_name(spec: &VectorSpec, options: VectorOptions) -> &'static str {
-    options.vamana_degree.map_or(spec.algorithm.name(), |_| VAMANA)
+pub(super) fn algorithm_name(spec: &VectorSpec) -> &'static str {
+    spec.recorded.vamana_degree.map_or(spec.algorithm.name(), |_| VAMANA)
 }
 
 pub(super) fn m_of_degree(degree: usize) -> usize {

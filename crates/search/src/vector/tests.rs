@@ -9,7 +9,7 @@ const HNSW: Algorithm = Algorithm::Hnsw { m: 8, ef_construction: 40, ef_runtime:
 type Model = BTreeMap<u32, Vec<Vec<f32>>>;
 
 fn index(dim: usize, metric: Metric, algorithm: Algorithm) -> VectorIndex {
-    VectorIndex::new(VectorSpec { element: Element::Float32, dim, metric, algorithm }, 1)
+    VectorIndex::new(VectorSpec { element: Element::Float32, dim, metric, algorithm, recorded: Default::default() }, 1)
 }
 
 /// A random vector. Lengths vary by a factor of about four.

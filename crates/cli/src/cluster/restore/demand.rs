@@ -4,16 +4,13 @@
 //! built from a sample of their documents. The keyspace's own tables are estimated from constants.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use super::target::{Layout, Policy};
 use crate::base::crc::crc64;
 use crate::base::slot::{SLOTS, Slot};
 use crate::search::Budget;
-use crate::search::catalog::Catalog;
 use crate::search::index::Index;
-use crate::search::schema::extension::Extension;
-use crate::search::schema::{KeyType, Schema};
+use crate::search::schema::{Definition, KeyType};
 use crate::storage::alloc::{self, good_size};
 use crate::storage::{EntryRef, OwnedEntry, Type};
 use crate::types::hash::{HashRef, next_field_expiry};
@@ -55,12 +52,6 @@ pub(super) struct Demand {
     pub(super) extrapolated_bytes: u64,
     /// The part of `all_bytes` that belongs to single keys, without shared tables and indexes.
     pub(super) key_bytes: u64,
-}
-
-/// An index that the target will have after the restore.
-pub(super) struct IndexDefinition {
-    pub(super) schema: Arc<Schema>,
-    extension: Arc<Extension>,
 }
 
 /// Computes a `Demand` from a master's keys, in the order of their restore.
@@ -108,18 +99,8 @@ struct SampleSize {
     bytes: u64,
 }
 
-impl IndexDefinition {
-    pub(super) fn all_of(catalog: &Catalog) -> Vec<IndexDefinition> {
-        let define = |schema: &Arc<Schema>| IndexDefinition {
-            schema: schema.clone(),
-            extension: catalog.extension(&schema.name).clone(),
-        };
-        catalog.definitions().iter().map(|definition| define(&definition.schema)).collect()
-    }
-}
-
 impl Meter {
-    pub(super) fn new(layout: &Layout, policy: &Policy, indexes: &[IndexDefinition], seed: u64) -> Meter {
+    pub(super) fn new(layout: &Layout, policy: &Policy, indexes: &[Definition], seed: u64) -> Meter {
         let sample_count = (layout.policies.len() * indexes.len()).max(1) as u64;
         let sample_bytes = (SAMPLES_BYTES_MAX / sample_count).max(SAMPLE_BYTES_MIN);
         let usage = || Usage {
@@ -244,9 +225,8 @@ impl Usage {
 }
 
 impl IndexSample {
-    fn new(definition: &IndexDefinition, bytes_max: u64, seed: u64) -> IndexSample {
-        let (mut index, bytes) = alloc::measure(|| Index::new(definition.schema.clone(), seed));
-        index.set_extension(definition.extension.clone());
+    fn new(definition: &Definition, bytes_max: u64, seed: u64) -> IndexSample {
+        let (index, bytes) = alloc::measure(|| Index::new(definition.schema.clone(), seed));
         let size = SampleSize { documents: 0, bytes: bytes.unsigned_abs() };
         IndexSample { index, bytes_max, size, half_size: size, omitted_documents: 0 }
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use indicatif::ProgressBar;
 
-use super::demand::{Demand, IndexDefinition, Meter};
+use super::demand::{Demand, Meter};
 use super::files::{SourceFile, find_files};
 use super::target::{Layout, Target};
 use super::writer::encode_payload;
@@ -21,6 +21,7 @@ use crate::key_filter::KeyFilter;
 use crate::output::{BYTES, bar};
 use crate::persistence::rdb::build::BuildLimits;
 use crate::search::catalog::Catalog;
+use crate::search::schema::Definition;
 use crate::storage::{EntryRef, Value};
 use crate::types::compression::Codec;
 use crate::types::hash::next_field_expiry;
@@ -169,15 +170,15 @@ impl Source {
     }
 
     /// The indexes that the target will have: those of the files, and its own unless --flush replaces them.
-    fn resulting_indexes(&mut self, layout: &Layout, arguments: &Arguments) -> Vec<IndexDefinition> {
-        let mut indexes = IndexDefinition::all_of(&self.catalog);
+    fn resulting_indexes(&mut self, layout: &Layout, arguments: &Arguments) -> Vec<Definition> {
+        let mut indexes = self.catalog.definitions().to_vec();
         for existing in &layout.indexes {
             if arguments.flush && self.catalog.position(&existing.name).is_some() {
                 continue;
             }
             indexes.retain(|index| index.schema.name != existing.name);
             match existing.to_catalog() {
-                Some(catalog) => indexes.extend(IndexDefinition::all_of(&catalog)),
+                Some(catalog) => indexes.extend(catalog.definitions().to_vec()),
                 None => self.unmeasured_indexes.push(existing.name.clone()),
             }
         }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
-use crate::search::error::is_duplicate_field;
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
 use crate::service::search::definitions::{self, Edit, Framing, Listing};
@@ -229,7 +228,7 @@ fn create_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn alter_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     match edit(cx, Change::Alter) {
-        Err(error) if is_duplicate_field(&error) => succeed(cx),
+        Err(CommandError::DuplicateField(_)) => succeed(cx),
         result => result,
     }
 }

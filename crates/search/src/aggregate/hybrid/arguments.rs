@@ -8,9 +8,7 @@ use crate::aggregate::arguments::Arguments;
 use crate::aggregate::arrange::SortKey;
 use crate::aggregate::plan::{Plan, Source};
 use crate::aggregate::{self, ROWS_MAX, error};
-use crate::arguments::{
-    excerpt, parse_count, take_count, take_keyword, take_list, take_number, take_value, unsupported,
-};
+use crate::arguments::{excerpt, parse_count, take_count, take_keyword, take_list, take_number, take_value};
 use crate::query::{K_MAX, Knn, Node, Query, QueryOptions};
 use crate::resp::CommandError;
 use crate::schema::{EF_RUNTIME_MAX, Field, FieldKind, Metric, Schema};
@@ -48,7 +46,7 @@ impl Request {
         let arguments =
             Arguments { is_hybrid: true, options: clauses.options.clone(), ..Arguments::default() }.parse(&argv)?;
         if arguments.cursor.is_some() {
-            return Err(unsupported("WITHCURSOR in FT.HYBRID"));
+            return Err(CommandError::unsupported("WITHCURSOR in FT.HYBRID"));
         }
         let options = &arguments.options;
         let mut text = parse_condition(clauses.text, schema, options)?;
@@ -237,7 +235,7 @@ fn parse_condition(text: &[u8], schema: &Schema, options: &QueryOptions) -> Resu
 fn skip_subquery_count(args: &mut Args<'_>) -> Result<(), CommandError> {
     match args.first() {
         Some(&b"2") => *args = &args[1..],
-        Some([b'0'..=b'9', ..]) => return Err(unsupported("FT.HYBRID with other than two subqueries")),
+        Some([b'0'..=b'9', ..]) => return Err(CommandError::unsupported("FT.HYBRID with other than two subqueries")),
         _ => {}
     }
     Ok(())

@@ -164,7 +164,7 @@ impl Compiler<'_> {
             forms.push(self.term(Source::Words, &stemmed, &stem));
         }
         let mut synonyms = Vec::new();
-        for synonym in self.index.extension.synonyms.of(word).take_while(|_| self.expander.synonyms) {
+        for synonym in self.index.synonyms.of(word).take_while(|_| self.expander.synonyms) {
             self.synonym_count += 1 + synonym.len() / 64;
             check_limit(self.synonym_count, EXPANSIONS_MAX, "synonyms in the query")?;
             // The word itself is included, so that it ranks above its synonyms.

@@ -90,6 +90,7 @@ impl Repair {
 /// The purpose of a `CatalogTask`.
 pub enum Purpose {
     Edit(Edit),
+    Words(WordEdit),
     List(Listing),
     /// The periodic repair.
     Repair,
@@ -97,17 +98,11 @@ pub enum Purpose {
 
 /// Reads or changes the catalog of a cluster.
 pub struct CatalogTask {
-    goal: Goal,
+    purpose: Purpose,
     attempts: Attempts,
     stage: Stage,
     /// Has any shard been asked to delete documents?
     has_purged: bool,
-}
-
-/// `Purpose`, which cannot grow, and the edits of words.
-enum Goal {
-    Released(Purpose),
-    Words(WordEdit),
 }
 
 enum Stage {
@@ -124,31 +119,17 @@ enum Stage {
 
 impl CatalogTask {
     pub fn new(config: &Config, now: MonoTime, purpose: Purpose) -> CatalogTask {
-        CatalogTask::of(config, now, Goal::Released(purpose))
-    }
-
-    pub(super) fn of_words(config: &Config, now: MonoTime, edit: WordEdit) -> CatalogTask {
-        CatalogTask::of(config, now, Goal::Words(edit))
-    }
-
-    fn of(config: &Config, now: MonoTime, goal: Goal) -> CatalogTask {
-        CatalogTask { goal, attempts: Attempts::new(config, now), stage: Stage::Start, has_purged: false }
+        CatalogTask { purpose, attempts: Attempts::new(config, now), stage: Stage::Start, has_purged: false }
     }
 
     fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
         let deadline = self.attempts.deadline;
         self.stage = match &mut self.stage {
             Stage::Start => {
-                let spares = if matches!(self.goal, Goal::Released(Purpose::Repair)) {
-                    spare_masters(server)?
-                } else {
-                    Vec::new()
-                };
+                let spares = if matches!(self.purpose, Purpose::Repair) { spare_masters(server)? } else { Vec::new() };
                 // An index that an older master rejects can still be listed and dropped.
-                let ignores_rejections = matches!(
-                    self.goal,
-                    Goal::Released(Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }))
-                );
+                let ignores_rejections =
+                    matches!(self.purpose, Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }));
                 Stage::Repair(Box::new(Repair {
                     ignores_rejections,
                     ..Repair::new(&mut SearchContext::of(server), spares)?
@@ -156,20 +137,20 @@ impl CatalogTask {
             }
             Stage::Repair(repair) => {
                 let newest = ready!(repair.step(server, deadline)?);
-                match &mut self.goal {
-                    Goal::Words(edit) => match edit.apply(&SearchContext::of(server), &newest)? {
+                match &mut self.purpose {
+                    Purpose::Words(edit) => match edit.apply(&SearchContext::of(server), &newest)? {
                         Some(catalog) => validate(&mut SearchContext::of(server), catalog)?,
                         None => {
                             edit.write(reply);
                             return Ok(Step::Done(()));
                         }
                     },
-                    Goal::Released(Purpose::Edit(edit)) => begin_edit(&mut SearchContext::of(server), edit, &newest)?,
-                    Goal::Released(Purpose::List(listing)) => {
+                    Purpose::Edit(edit) => begin_edit(&mut SearchContext::of(server), edit, &newest)?,
+                    Purpose::List(listing) => {
                         listing.write(server, &newest, reply)?;
                         return Ok(Step::Done(()));
                     }
-                    Goal::Released(Purpose::Repair) => return Ok(Step::Done(())),
+                    Purpose::Repair => return Ok(Step::Done(())),
                 }
             }
             Stage::Validate(calls, catalog) => {
@@ -204,7 +185,7 @@ impl CatalogTask {
                 if stamps.iter().any(|other| other.version == stamp.version && other != stamp) {
                     return Err(uncertain(Failure::Outdated, "was overwritten by a concurrent one"));
                 }
-                if let Goal::Words(edit) = &self.goal {
+                if let Purpose::Words(edit) = &self.purpose {
                     edit.write(reply)
                 } else {
                     reply.ok()
@@ -236,7 +217,7 @@ impl Task for CatalogTask {
     }
 
     fn outlives_client(&self) -> bool {
-        matches!(self.goal, Goal::Released(Purpose::Edit(_)) | Goal::Words(_))
+        matches!(self.purpose, Purpose::Edit(_) | Purpose::Words(_))
     }
 }
 

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Words};
-use crate::search::schema::Schema;
+use crate::search::schema::Definition;
 use crate::search::vocabulary::{Dump, WordChange};
 use crate::search::{Budget, Progress, evaluation};
 use crate::state::search::{Step, Task};
 use crate::state::{CommandResult, Outcome, Server, ServerContext};
 
 use super::access::{self, Caller};
-use super::catalog_sync::CatalogTask;
+use super::catalog_sync::{CatalogTask, Purpose};
 use super::definitions::{self, Framing};
 use super::{SearchContext, is_alone, scheduler};
 
 /// FT.SYNUPDATE, FT.DICTADD or FT.DICTDEL.
-pub(super) struct WordEdit {
+pub struct WordEdit {
     change: WordChange,
     args: Words,
     /// None for a command from the master, the AOF or the source of a slot migration.
@@ -36,7 +36,7 @@ pub fn change_words(cx: &mut ServerContext<'_>, change: WordChange, caller: Opti
         if !scheduler::may_wait(cx) {
             return Err(scheduler::cannot_wait());
         }
-        let task = CatalogTask::of_words(&cx.server.config, cx.server.now.mono, edit);
+        let task = CatalogTask::new(&cx.server.config, cx.server.now.mono, Purpose::Words(edit));
         return scheduler::run_command(cx, task);
     }
     let framing = if cx.deny_blocking || edit.caller.is_none() { Framing::Together } else { Framing::Apart };
@@ -53,8 +53,8 @@ pub fn change_words(cx: &mut ServerContext<'_>, change: WordChange, caller: Opti
 
 /// FT.SYNDUMP.
 pub fn dump_synonyms(cx: &mut ServerContext<'_>) -> CommandResult {
-    let schema = readable_schema(cx)?;
-    let dump = Dump::of_synonyms(cx.server.keyspace.indexes.catalog(), &schema.name);
+    let definition = readable_definition(cx)?;
+    let dump = Dump::of_synonyms(&definition.synonyms);
     scheduler::run_command(cx, DumpTask(dump))
 }
 
@@ -66,9 +66,9 @@ pub fn dump_dictionary(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// The text of FT.EXPLAIN.
 pub fn explain(cx: &mut ServerContext<'_>) -> Result<Vec<u8>, CommandError> {
-    let schema = readable_schema(cx)?;
+    let definition = readable_definition(cx)?;
     let args = evaluation::with_defaults("ft.explain", &cx.argv[1..], cx.server.config.search_default_dialect as u8);
-    crate::search::explain::explain(cx.server.keyspace.indexes.catalog(), &schema, &args[1..])
+    crate::search::explain::explain(&definition, &args[1..])
 }
 
 impl WordEdit {
@@ -102,7 +102,8 @@ impl Task for DumpTask {
 }
 
 /// The index that the command's first argument names, if the user may query it.
-fn readable_schema(cx: &mut ServerContext<'_>) -> Result<Arc<Schema>, CommandError> {
-    let schema = cx.server.keyspace.indexes.catalog().find(cx.argv[1])?.schema.clone();
-    Caller::of(cx).check(&cx.server.acl, &cx.server.commands, &schema, access::READ).map(|()| schema)
+fn readable_definition(cx: &mut ServerContext<'_>) -> Result<Definition, CommandError> {
+    let definition = cx.server.keyspace.indexes.catalog().find(cx.argv[1])?.clone();
+    Caller::of(cx).check(&cx.server.acl, &cx.server.commands, &definition.schema, access::READ)?;
+    Ok(definition)
 }

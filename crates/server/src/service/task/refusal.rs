@@ -6,7 +6,6 @@
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::resp::CommandError;
-use crate::search::error::is_unsupported_feature;
 use crate::state::peer;
 
 use super::message::Failure;
@@ -80,7 +79,7 @@ pub(super) fn explain_reply(cluster: Option<&Cluster>, node: NodeId, protocol: P
 pub(super) fn explain_search_error(cluster: Option<&Cluster>, node: NodeId, line: String) -> Failure {
     let name = name_of(cluster, node);
     let is_syntax_error = line == CommandError::Syntax.to_string();
-    if is_unsupported_feature(&line) {
+    if CommandError::is_unsupported_feature(&line) {
         Failure::Error(format!("{line} by {name}{OLDER_VERSION}"))
     } else if is_syntax_error {
         Failure::Error(unsupported_command(&name))
