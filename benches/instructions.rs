@@ -294,7 +294,7 @@ fn node_of_cluster() -> Node {
     while !node.server.cluster.as_ref().is_some_and(|cluster| cluster.is_ok()) {
         host.run_jobs();
         node.begin_turn(node.server.now.plus_us(100_000));
-        node.end_turn();
+        node.end_turn(&mut |_| {});
         node.cron();
     }
     node.disconnect(id);
@@ -387,7 +387,7 @@ fn turn(node: &mut Node, index: ClientIndex, bytes: &[u8]) {
 }
 
 fn end_turn(node: &mut Node, index: ClientIndex) {
-    node.end_turn();
+    node.end_turn(&mut |_| {});
     if node.server.replication.is_active {
         node.write_append_only_file();
     }

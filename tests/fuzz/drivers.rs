@@ -558,7 +558,7 @@ pub fn stream(data: &[u8]) {
             6 => {
                 let len = (model.len() as u64).saturating_sub(choices.below(4) as u64);
                 let trim = Trim { threshold: Threshold::MaxLen(len), approximate: None, references: References::Keep };
-                let trimmed = stream.trim(trim);
+                let trimmed = stream.trim(trim).count;
                 (0..trimmed).for_each(|_| drop(model.pop_first()));
                 assert_eq!(stream.len(), len);
             }

@@ -1036,7 +1036,7 @@ fn a_pipeline_resumes_immediately_after_its_wait_for_the_disk() {
         // One turn, as the job's end causes it, after which replies are written and the reactor asks how long it may sleep.
         node.node.begin_turn(node.now());
         node.node.resume_input();
-        node.node.end_turn();
+        node.node.end_turn(&mut |_| {});
         node.node.write_append_only_file();
         let written = std::mem::take(&mut node.node.server.pending_writes);
         assert!(!written.is_empty(), "{request} is answered");

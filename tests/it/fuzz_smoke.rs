@@ -132,7 +132,7 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     for request in requests {
         node.begin_turn(now);
         node.receive(index, request.as_bytes());
-        node.end_turn();
+        node.end_turn(&mut |_| {});
     }
     russet_core::base::disk::read_all(&host.disk, Path::new("dump.rdb")).expect("a file was saved")
 }
@@ -172,7 +172,7 @@ fn filters_and_sketches_are_usable_or_refused() {
           CMS.INITBYDIM 2 20 2\r\nCMS.INCRBY 2 a 7\r\nTOPK.RESERVE 3 3 2 2 0.9\r\nTOPK.ADD 3 a b a\r\n\
           TDIGEST.CREATE 4 COMPRESSION 2\r\nTDIGEST.ADD 4 1 2 3 4 5 6 7 8 9\r\n",
     );
-    node.end_turn();
+    node.end_turn(&mut |_| {});
     let db = node.server.keyspace.db(russet_data::keyspace::DbIndex(0));
     let entry = |selector: u8| db.view(&[b'0' + selector]).expect("the key exists");
     for selector in 0..5 {

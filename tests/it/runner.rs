@@ -220,7 +220,7 @@ impl TestNode {
     pub fn end_turn(&mut self) {
         // The turn's output and actions are handled once the node is idle.
         let mut turn = Turn::default();
-        while turn.next(&mut self.node).is_some() {}
+        while turn.next(&mut self.node, &mut |_| {}).is_some() {}
     }
 
     /// Runs turns until the node is idle.
@@ -257,7 +257,7 @@ impl TestNode {
         let done = self.node.server.keyspace.garbage.counter();
         self.node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
         if !self.node.server.waiters.awaiting_freed.is_empty() {
-            self.node.end_turn();
+            self.node.end_turn(&mut |_| {});
         }
         self.node.server.pending_writes.clear();
         for (name, (_, index)) in &self.clients {

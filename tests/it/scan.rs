@@ -119,8 +119,8 @@ fn elements_that_share_a_short_cursor_are_returned_once() {
         dict.insert(name, b"", None);
         zset.insert(name, score as f64);
     }
-    assert_eq!(scan_all(|cursor, seen| dict.scan_short(cursor, 1, |entry| seen.push(entry.field.to_vec()))), names);
-    assert_eq!(scan_all(|cursor, seen| zset.scan_short(cursor, 1, |_, name| seen.push(name.to_vec()))), names);
+    assert_eq!(scan_all(|cursor, seen| dict.scan(cursor, 1, |entry| seen.push(entry.field.to_vec()))), names);
+    assert_eq!(scan_all(|cursor, seen| zset.scan(cursor, 1, |_, name| seen.push(name.to_vec()))), names);
 }
 
 /// The sorted elements of all pages.

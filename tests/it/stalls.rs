@@ -23,7 +23,7 @@ fn the_cpu_time_belongs_to_the_longest_pause() {
 fn causes(node: &mut TestNode) -> Vec<&'static str> {
     node.node.begin_turn(node.now());
     let (mut turn, mut names) = (Turn::default(), Vec::new());
-    while let Some(step) = turn.next_timed(&mut node.node, &mut |name| names.push(name)) {
+    while let Some(step) = turn.next(&mut node.node, &mut |name| names.push(name)) {
         if let TurnStep::Ended(name) = step {
             names.push(name);
         }

@@ -788,7 +788,7 @@ impl World {
         }
         let mut actions = Vec::new();
         let mut turn = Turn::default();
-        while let Some(step) = turn.next(node) {
+        while let Some(step) = turn.next(node, &mut |_| {}) {
             match step {
                 TurnStep::Write if is_blocked() => {}
                 TurnStep::Write => write_output(node, index, &mut self.network, self.now_us),

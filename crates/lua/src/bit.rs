@@ -11,7 +11,7 @@ type Binary = fn(u32, u32) -> u32;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn library(lua: &Lua) -> Result<Table> {
+pub(crate) fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     let one: [(&str, Unary); 3] = [("tobit", |x| x), ("bnot", |x| !x), ("bswap", u32::swap_bytes)];
     for (name, f) in one {

@@ -119,11 +119,6 @@ impl ScriptCache {
         self.scripts.len()
     }
 
-    /// Is the cache empty?
-    pub fn is_empty(&self) -> bool {
-        self.scripts.is_empty()
-    }
-
     /// The memory of the scripts' sources and of the cache's index, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes + self.scripts.len() * (size_of::<Sha>() + size_of::<CachedScript>() + 64)

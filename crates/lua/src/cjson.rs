@@ -87,7 +87,7 @@ type Setter = fn(&Lua, &MultiValue, &mut Options) -> Result<MultiValue>;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn library(lua: &Lua) -> Result<Table> {
+pub(crate) fn library(lua: &Lua) -> Result<Table> {
     library_with(lua, &SharedOptions::new(lua)?)
 }
 

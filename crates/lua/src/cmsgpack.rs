@@ -23,7 +23,7 @@ const RESULTS_MAX: usize = 7900;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn library(lua: &Lua) -> Result<Table> {
+pub(crate) fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("_NAME", "cmsgpack")?;
     table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;

@@ -90,9 +90,9 @@ pub struct Call {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registration {
     pub name: Vec<u8>,
-    pub description: Option<Vec<u8>>,
-    pub flags: Vec<Vec<u8>>,
-    pub words: Words,
+    pub(crate) description: Option<Vec<u8>>,
+    pub(crate) flags: Vec<Vec<u8>>,
+    pub(crate) words: Words,
 }
 
 /// How a script ended.

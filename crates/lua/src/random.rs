@@ -19,12 +19,12 @@ impl Default for Random {
 
 impl Random {
     /// Reseeds the generator.
-    pub fn seed(&self, seed: u64) {
+    pub(crate) fn seed(&self, seed: u64) {
         self.0.store(((seed & 0xffff_ffff) << 16) | 0x330e, Ordering::Relaxed);
     }
 
     /// The next number, of 31 bits.
-    pub fn next(&self) -> u64 {
+    pub(crate) fn next(&self) -> u64 {
         let last = self.0.load(Ordering::Relaxed);
         let next = last.wrapping_mul(0x5_deec_e66d).wrapping_add(0xb) & 0xffff_ffff_ffff;
         self.0.store(next, Ordering::Relaxed);

@@ -17,7 +17,7 @@ bits! {
 
 impl ScriptFlags {
     /// The flag of this name.
-    pub fn named(name: &[u8]) -> Option<ScriptFlags> {
+    pub(crate) fn named(name: &[u8]) -> Option<ScriptFlags> {
         ScriptFlags::ALL.iter().find(|(_, known)| known.as_bytes() == name).map(|(flag, _)| *flag)
     }
 }

@@ -16,7 +16,7 @@ const RESULTS_MAX: usize = 7900;
 ///
 /// # Errors
 /// If memory is exhausted.
-pub fn library(lua: &Lua) -> Result<Table> {
+pub(crate) fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("pack", lua.create_function(pack)?)?;
     table.raw_set("unpack", lua.create_function(unpack)?)?;

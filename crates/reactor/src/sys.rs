@@ -23,7 +23,7 @@ pub(super) fn free_unused_templates() {
 }
 
 /// Bytes that an unprivileged process can still write to the file system of `dir`. None if it reports no size.
-pub fn free_bytes(dir: &std::path::Path) -> Option<u64> {
+pub(crate) fn free_bytes(dir: &std::path::Path) -> Option<u64> {
     let path = CString::new(dir.as_os_str().as_encoded_bytes()).ok()?;
     // SAFETY: statvfs is plain data for which zeros are valid.
     let mut stats: libc::statvfs = unsafe { std::mem::zeroed() };
@@ -96,7 +96,7 @@ pub(super) fn user_id() -> u32 {
 }
 
 /// Bytes of a page of memory.
-pub fn page_bytes() -> usize {
+pub(crate) fn page_bytes() -> usize {
     // SAFETY: sysconf takes a number and accesses no memory of the caller.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
@@ -160,7 +160,7 @@ pub(super) fn process_exists(id: u32) -> bool {
 ///
 /// # Errors
 /// If `fork` fails.
-pub fn daemonize() -> std::io::Result<()> {
+pub(crate) fn daemonize() -> std::io::Result<()> {
     // SAFETY: no other thread exists, so the child is a complete copy. The parent exits without running destructors.
     unsafe {
         match libc::fork() {
@@ -204,7 +204,7 @@ pub(crate) fn group_id(name: &str) -> Option<u32> {
 }
 
 /// Sends a line to syslog.
-pub fn syslog(priority: i32, text: &str) {
+pub(crate) fn syslog(priority: i32, text: &str) {
     if let Ok(text) = CString::new(text) {
         syslog_c_str(priority, &text);
     }
@@ -226,7 +226,7 @@ pub(crate) fn open_syslog(ident: &str, facility: i32) {
 
 /// The CPU's cycle counter, or zero if the architecture has none.
 #[inline]
-pub fn cycles() -> u64 {
+pub(crate) fn cycles() -> u64 {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: rdtsc reads a counter and has no other effect; every x86_64 processor has it.
     unsafe {
@@ -243,7 +243,7 @@ pub(crate) fn stdout_is_terminal() -> bool {
 }
 
 /// The memory that holds the process's arguments and environment, which `ps` shows.
-pub struct TitleArea {
+pub(crate) struct TitleArea {
     start: *mut u8,
     len: usize,
 }
@@ -252,7 +252,7 @@ impl TitleArea {
     /// Claims the memory for the process title: the arguments and the environment that follows them. The environment's
     /// strings are moved to the heap. Must be called before any thread is started. Returns None if the system does not
     /// report the area.
-    pub fn claim() -> Option<TitleArea> {
+    pub(crate) fn claim() -> Option<TitleArea> {
         let [start, arg_end, env_start, env_end] = argument_bounds()?;
         let adjoins = arg_end == env_start && env_end > env_start;
         if adjoins {
@@ -269,7 +269,7 @@ impl TitleArea {
     }
 
     /// Writes the title, truncated to the size of the area.
-    pub fn set(&self, title: &str) {
+    pub(crate) fn set(&self, title: &str) {
         let bytes = &title.as_bytes()[..title.len().min(self.len - 1)];
         // SAFETY: the kernel placed arguments and environment there for the life of the process. `claim` moved the
         // environment away; code that reads the arguments later gets other bytes, which still end with a zero.

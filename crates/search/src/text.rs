@@ -11,16 +11,11 @@ use super::schema::{Language, Schema};
 /// A placeholder word for punctuation or a line end between two ideographs, so that they do not count as adjacent.
 pub(crate) const CLAUSE_END: &[u8] = "。".as_bytes();
 
-/// The words of a text, unescaped and in lower case.
+/// The words of a text in a language, unescaped and in lower case, each with its byte range in `text`.
 ///
 /// A word ends at ASCII white space, or at ASCII punctuation other than the underscore. A backslash makes the next
 /// character part of the word. Other control characters are dropped.
-pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    tokens(Language::default(), text).map(|(_, word)| word)
-}
-
-/// The words of a text in a language, each with its byte range in `text`.
-pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
+pub(crate) fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
     let mut rest = text;
     let mut ideograph_end = None;
     std::iter::from_fn(move || {
@@ -51,7 +46,7 @@ pub(crate) fn starts_with_ideograph(text: &[u8]) -> bool {
 }
 
 /// The text in lower case, character by character. Bytes that are not valid UTF-8 are unchanged.
-pub fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
     if text.is_ascii() {
         let has_upper_case = text.iter().any(u8::is_ascii_uppercase);
         return if has_upper_case { text.to_ascii_lowercase().into() } else { text.into() };
@@ -170,7 +165,9 @@ mod tests {
             (r" .. \", &[]),
         ];
         for (text, expected) in cases {
-            let found: Vec<_> = words(text.as_bytes()).map(|word| String::from_utf8(word.into()).unwrap()).collect();
+            let found: Vec<_> = tokens(Language::default(), text.as_bytes())
+                .map(|(_, word)| String::from_utf8(word.into()).unwrap())
+                .collect();
             assert_eq!(found, expected, "{text:?}");
         }
     }

@@ -54,7 +54,7 @@ pub struct Dump {
 impl WordChange {
     pub(crate) const ALL: [WordChange; 3] = [WordChange::Synonyms, WordChange::Add, WordChange::Delete];
 
-    pub fn command(self) -> &'static str {
+    pub(crate) fn command(self) -> &'static str {
         match self {
             WordChange::Synonyms => "FT.SYNUPDATE",
             WordChange::Add => "FT.DICTADD",

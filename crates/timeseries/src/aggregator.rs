@@ -45,21 +45,21 @@ pub(crate) const AGGREGATORS: [(Aggregator, &str); 15] = [
 /// The state of an aggregator within one bucket.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Accumulator {
-    pub aggregator: Aggregator,
+    pub(crate) aggregator: Aggregator,
     /// Has the bucket a sample that the aggregator does not skip?
-    pub has_samples: bool,
+    pub(crate) has_samples: bool,
     /// The maximum, sum, count, selected value or area.
-    pub value: f64,
+    pub(crate) value: f64,
     /// The minimum, or the sum of squares.
-    pub second: f64,
-    pub count: u64,
+    pub(crate) second: f64,
+    pub(crate) count: u64,
     /// For `avg`: has the sum overflowed, so that `value` is the mean?
-    pub is_mean: bool,
+    pub(crate) is_mean: bool,
     /// For `twa`: the latest sample so far, which may precede the bucket.
-    pub previous: Option<Sample>,
+    pub(crate) previous: Option<Sample>,
     /// For `twa`: the times at which the samples enter and leave the bucket, and those that the area covers so far.
-    pub edges: [u64; 2],
-    pub covered: [u64; 2],
+    pub(crate) edges: [u64; 2],
+    pub(crate) covered: [u64; 2],
 }
 
 impl Aggregator {
@@ -76,7 +76,7 @@ impl Aggregator {
         }
     }
 
-    pub fn parse(word: &[u8]) -> Option<Aggregator> {
+    pub(crate) fn parse(word: &[u8]) -> Option<Aggregator> {
         AGGREGATORS.iter().find(|(_, name)| word.eq_ignore_ascii_case(name.as_bytes())).map(|found| found.0)
     }
 }

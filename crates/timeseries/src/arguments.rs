@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use crate::Error::{self, Arity, Text};
 use crate::{Aggregation, Aggregator, Buckets, DuplicatePolicy, Encoding, Filter, Labels, Options, Query};
 
-pub const CHUNK_BYTES: RangeInclusive<usize> = 48..=1 << 20;
+pub(crate) const CHUNK_BYTES: RangeInclusive<usize> = 48..=1 << 20;
 /// The greatest time that a client can name.
 pub const TIME_MAX: u64 = i64::MAX as u64;
 const AGGREGATORS_MAX: usize = 16;

@@ -36,12 +36,12 @@ pub struct Chunk {
 /// The state of the encoder or decoder after a sample.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
-    pub sample: Sample,
-    pub delta: u64,
-    pub bits: u32,
+    pub(crate) sample: Sample,
+    pub(crate) delta: u64,
+    pub(crate) bits: u32,
     /// The zeros around the window of the XOR. Their sum is at most 64.
-    pub leading: u8,
-    pub trailing: u8,
+    pub(crate) leading: u8,
+    pub(crate) trailing: u8,
 }
 
 impl Encoding {

@@ -10,7 +10,7 @@ pub(crate) struct Chunks {
     /// The chunks before the last, if there ever were any. None of them is empty.
     closed: Option<Arc<Closed>>,
     /// The last chunk. It is empty only if there are no samples.
-    pub open: Chunk,
+    pub(crate) open: Chunk,
 }
 
 #[derive(Clone, Debug, Default)]

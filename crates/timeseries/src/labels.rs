@@ -77,7 +77,7 @@ impl<T: Into<Box<[u8]>>> FromIterator<(T, T)> for Labels {
 
 impl Filter {
     /// Parses expressions such as `name=value`, `name!=(a,b)` and `name=`. One of them must require a value.
-    pub fn parse(expressions: &[&[u8]]) -> Result<Filter, Error> {
+    pub(crate) fn parse(expressions: &[&[u8]]) -> Result<Filter, Error> {
         let matchers: Option<Vec<_>> = expressions.iter().map(|text| Matcher::parse(text)).collect();
         let matchers = matchers.ok_or(Error::Text("failed parsing labels"))?;
         match matchers.iter().any(|matcher| matcher.required_values().is_some()) {

@@ -29,10 +29,10 @@ pub struct Query {
 #[derive(Clone, Debug)]
 pub struct Aggregation {
     pub aggregators: Vec<Aggregator>,
-    pub buckets: Buckets,
+    pub(crate) buckets: Buckets,
     /// The distance from a bucket's start to its reported time.
-    pub offset_ms: u64,
-    pub reports_empty: bool,
+    pub(crate) offset_ms: u64,
+    pub(crate) reports_empty: bool,
 }
 
 /// A division of time into intervals, one of which starts at `alignment`. The first interval is truncated at zero.

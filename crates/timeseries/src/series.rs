@@ -42,8 +42,8 @@ pub enum DuplicatePolicy {
 /// The samples within the retention period. Older ones remain until their whole chunk can be removed.
 #[derive(Clone, Copy)]
 pub(crate) struct Retained<'a> {
-    pub chunks: &'a Chunks,
-    pub oldest: u64,
+    pub(crate) chunks: &'a Chunks,
+    pub(crate) oldest: u64,
 }
 
 impl DuplicatePolicy {

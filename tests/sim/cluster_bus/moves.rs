@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use russet_core::base::slot::Slot;
 use russet_protocols::cluster::Settings;
+use russet_protocols::cluster::wire::Durability;
 
 use super::network::{Network, ip_of};
 
@@ -120,7 +121,7 @@ fn a_master_that_shuts_down_fails_over_to_its_best_replica() {
     let mut network = Network::create(3, 2, 6, |_| {});
     network.machines[0].offset = 1000;
     network.run(3000);
-    assert!(network.ask(0, |cluster, now| cluster.hand_over(now)), "there are replicas");
+    assert!(network.ask(0, |cluster, now| cluster.hand_over(now, Durability::None)), "there are replicas");
     let took_ms = network.run_until(2000, "no slot is left here", |network| !network.cluster(0).is_handing_over());
     assert!(took_ms < 700, "{took_ms} ms, of which 500 are the wait for a joint stop");
     assert!(network.cluster(0).nodes().myself().is_replica());
@@ -129,7 +130,10 @@ fn a_master_that_shuts_down_fails_over_to_its_best_replica() {
     // If the first replica is gone, the other is chosen. Without a majority of voters, none is.
     let heir = network.server_of(Slot::new(0).expect("a slot")).expect("a master");
     network.kill(if heir == 3 { 6 } else { 3 });
-    assert!(network.ask(heir, |cluster, now| cluster.hand_over(now)), "the former master is a replica");
+    assert!(
+        network.ask(heir, |cluster, now| cluster.hand_over(now, Durability::None)),
+        "the former master is a replica"
+    );
     network.run_until(3000, "no slot is left here", |network| !network.cluster(heir).is_handing_over());
     assert!(network.cluster(heir).nodes().myself().is_replica());
     network.run(3000);
@@ -137,5 +141,5 @@ fn a_master_that_shuts_down_fails_over_to_its_best_replica() {
         network.kill(place);
     }
     network.run(200);
-    assert!(!network.ask(0, |cluster, now| cluster.hand_over(now)), "nobody could vote");
+    assert!(!network.ask(0, |cluster, now| cluster.hand_over(now, Durability::None)), "nobody could vote");
 }

@@ -44,7 +44,7 @@ pub struct Connection {
     pub(crate) reply_bytes_max: usize,
     /// A reference that is dropped with the connection, so that a connector can count its open connections by the
     /// reference count.
-    pub reservation: Option<Arc<()>>,
+    pub(crate) reservation: Option<Arc<()>>,
     /// Called with the size of each allocation for replies. An error aborts the read.
     pub(crate) on_allocate: Option<AllocationHook>,
     has_received: bool,

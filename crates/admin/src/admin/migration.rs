@@ -26,7 +26,7 @@ pub struct Migration {
 }
 
 impl Migration {
-    pub fn has_slot(&self, slot: Slot) -> bool {
+    pub(crate) fn has_slot(&self, slot: Slot) -> bool {
         let range_of = |text: &str| {
             let (first, last) = text.split_once('-').unwrap_or((text, text));
             Some(first.parse::<usize>().ok()?..=last.parse().ok()?)

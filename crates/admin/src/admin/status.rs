@@ -42,7 +42,7 @@ pub struct NodeStatus {
     pub(crate) error: Option<String>,
     pub version: Option<String>,
     pub keys: Option<u64>,
-    pub used_memory: Option<u64>,
+    pub(crate) used_memory: Option<u64>,
     /// The part of `used_memory` that counts toward `maxmemory`.
     pub data_memory: Option<u64>,
     pub maxmemory: Option<u64>,

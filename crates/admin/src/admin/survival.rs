@@ -14,7 +14,7 @@ pub struct Survival {
     pub loss: &'static str,
     pub verdict: Verdict,
     /// Descriptions of each possible outage, and of missing information.
-    pub problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
     /// Empty if the cluster survives. `ADDR` stands for the address of any node.
     pub remedy: String,
 }
@@ -29,7 +29,7 @@ pub enum Verdict {
 
 impl Survival {
     /// Judges the cluster as it is now.
-    pub fn of(survey: &Survey, domain: Domain) -> Survival {
+    pub(crate) fn of(survey: &Survey, domain: Domain) -> Survival {
         Survival::of_layout(&survey.layout(), domain, &Vec::from_iter(&survey.nodes))
     }
 
@@ -90,7 +90,7 @@ impl Survey {
 
 impl Node {
     /// The node's `availability-zone`. Empty if unknown.
-    pub fn zone(&self) -> &str {
+    pub(crate) fn zone(&self) -> &str {
         self.info.text("availability_zone")
     }
 

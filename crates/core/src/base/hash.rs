@@ -48,11 +48,6 @@ impl KeyHasher {
         KeyHasher { seed, order }
     }
 
-    /// The seed of the hash function.
-    pub fn seed(self) -> HashSeed {
-        self.seed
-    }
-
     /// The order of keys.
     pub fn order(self) -> KeyOrder {
         self.order

@@ -221,7 +221,8 @@ impl LongDouble {
     }
 
     /// Checks that the representation is canonical.
-    pub fn check_invariants(&self) {
+    #[cfg(test)]
+    pub(crate) fn check_invariants(&self) {
         if let Magnitude::Finite { mantissa, exponent } = self.magnitude {
             assert!((EXPONENT_MIN..=EXPONENT_MAX).contains(&exponent));
             assert!(mantissa >> 63 == 1 || exponent == EXPONENT_MIN);

@@ -46,7 +46,7 @@ impl Notify {
         .or(Notify::ARRAY);
 
     /// The flags of a notify-keyspace-events string; None if a letter is unknown.
-    pub fn parse(letters: &str) -> Option<Notify> {
+    pub(crate) fn parse(letters: &str) -> Option<Notify> {
         letters.chars().try_fold(Notify::NONE, |flags, letter| {
             if letter == 'A' {
                 return Some(flags.or(Notify::ALL_CLASSES));
@@ -58,7 +58,7 @@ impl Notify {
     }
 
     /// The string of these flags, in the order in which Redis shows it.
-    pub fn letters(self) -> String {
+    pub(crate) fn letters(self) -> String {
         let classes = Notify(self.0 & Notify::ALL_CLASSES.0);
         let mut text = String::new();
         if classes == Notify::ALL_CLASSES {

@@ -34,7 +34,7 @@ impl Flags {
     pub const ABSENT: Flags = Flags(128);
 
     /// Both sets of flags.
-    pub const fn or(self, other: Flags) -> Flags {
+    pub(crate) const fn or(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
 

@@ -54,9 +54,9 @@ pub struct Sources<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The 1-based line number. None for a command-line option when no configuration file was given.
-    pub number: Option<usize>,
+    pub(crate) number: Option<usize>,
     /// The line as written.
-    pub text: Vec<u8>,
+    pub(crate) text: Vec<u8>,
     /// The line's words. The first is converted to lower case.
     pub words: Vec<Vec<u8>>,
 }

@@ -65,7 +65,8 @@ impl Config {
     }
 
     /// Asserts that every field holds a value that its directive accepts.
-    pub fn check_invariants(&self) {
+    #[cfg(test)]
+    pub(crate) fn check_invariants(&self) {
         assert!((1..=500).contains(&self.hz));
         assert!(self.bind.0.len() <= Addresses::COUNT_MAX);
         assert!(self.save.0.iter().all(|point| point.seconds >= 1 && point.changes >= 0));

@@ -78,7 +78,7 @@ impl Setting for UserLimits {
 }
 
 impl Subnets {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.networks.is_empty() && !self.has_unix_socket
     }
 

@@ -58,7 +58,7 @@ pub fn rewrite_file(
 ) -> Result<Vec<u8>, String> {
     let old = &with_line_feeds(without_mark(old)?);
     if is_toml(path) {
-        return super::toml::rewrite::rewrite_with_plan(plan, old, config, owned, extent);
+        return super::toml::rewrite::rewrite(plan, old, config, owned, extent);
     }
     let mut file = OldFile::new(old);
     if let Some(dir_after) = dir_after

@@ -57,7 +57,7 @@ pub struct Line {
     /// The arguments after the directive's name, quoted where necessary.
     pub words: Vec<u8>,
     /// Whether the line is written even if the file does not mention the directive yet.
-    pub is_forced: bool,
+    pub(crate) is_forced: bool,
 }
 
 /// A field type of [`super::Config`].

@@ -37,7 +37,7 @@ pub struct SavePoints(pub Vec<SavePoint>);
 
 impl SavePoints {
     /// The default: save after an hour if anything changed, and sooner after more changes.
-    pub fn usual() -> SavePoints {
+    pub(crate) fn usual() -> SavePoints {
         SavePoints(
             [(3600, 1), (300, 100), (60, 10_000)].map(|(seconds, changes)| SavePoint { seconds, changes }).to_vec(),
         )
@@ -185,10 +185,10 @@ pub struct Addresses(pub Vec<Text>);
 
 impl Addresses {
     /// The maximum number of addresses.
-    pub const COUNT_MAX: usize = 16;
+    pub(crate) const COUNT_MAX: usize = 16;
 
     /// The addresses of `words`, separated by single spaces.
-    pub fn new(words: &str) -> Addresses {
+    pub(crate) fn new(words: &str) -> Addresses {
         Addresses(words.split(' ').filter(|word| !word.is_empty()).map(Text::from).collect())
     }
 }
@@ -274,7 +274,7 @@ pub struct Percentiles(pub Vec<f64>);
 
 impl Percentiles {
     /// The maximum number of percentiles. It is limited because INFO prints them for each command.
-    pub const COUNT_MAX: usize = 1024;
+    pub(crate) const COUNT_MAX: usize = 1024;
 }
 
 impl Setting for Percentiles {

@@ -13,7 +13,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// Parses a TOML document into the equivalent redis.conf lines. Errors include the line number in the document.
-pub fn parse(content: &[u8]) -> Result<Vec<Entry>, LoadError> {
+pub(crate) fn parse(content: &[u8]) -> Result<Vec<Entry>, LoadError> {
     let mut entries = Vec::new();
     for pair in pairs(content)? {
         for mut words in pair.lines {

@@ -426,7 +426,7 @@ impl Output {
     }
 
     /// Inserts `bytes` at a mark. Nothing may have been sent since the mark was taken.
-    pub fn insert(&mut self, mark: Mark, bytes: &[u8]) {
+    pub(crate) fn insert(&mut self, mark: Mark, bytes: &[u8]) {
         if self.has_overflowed() {
             return;
         }

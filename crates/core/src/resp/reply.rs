@@ -52,11 +52,6 @@ impl<'a> Reply<'a> {
         self.out.len()
     }
 
-    /// Has nothing been written?
-    pub fn is_empty(&self) -> bool {
-        self.out.is_empty()
-    }
-
     /// Whether the output has reached the size of one slice. Generators of long replies use this to decide when to
     /// stop.
     #[inline]

@@ -85,7 +85,7 @@ pub(super) mod ffi {
 }
 
 /// The global allocator of the program and of its tests.
-pub struct Jemalloc;
+pub(crate) struct Jemalloc;
 
 const PLAIN_ALIGN_MAX: usize = 8;
 /// The largest alignment that is obtained by rounding up the size, since size classes that are multiples of it are
@@ -390,13 +390,13 @@ pub fn allocator_stats() -> AllocatorStats {
 /// The run of pages (slab) that an allocation shares with others of its size class. A large allocation has its own run.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Run {
+pub(crate) struct Run {
     /// The number of free regions in the run. A region holds one allocation.
-    pub free: usize,
+    pub(crate) free: usize,
     /// The total number of regions; zero if the allocator does not know.
-    pub places: usize,
+    pub(crate) places: usize,
     /// The size of the run, in bytes.
-    pub bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Run {

@@ -50,7 +50,7 @@ unsafe impl<C: Contents> Sync for Block<C> {}
 
 impl<C: Contents> Block<C> {
     /// A block of `capacity` zero bytes. Take the capacity from `capacity_for`, so that none of the allocation is wasted.
-    pub fn zeroed(capacity: usize) -> Block<C> {
+    pub(crate) fn zeroed(capacity: usize) -> Block<C> {
         let layout = Self::layout(capacity);
         // SAFETY: the layout has at least the header's bytes, so it is not of size zero; zeroed memory is initialised.
         unsafe { Self::begin(alloc_zeroed(layout), layout, capacity) }
@@ -95,7 +95,7 @@ impl<C: Contents> Block<C> {
 
     /// The block's entire content, which is `capacity` bytes long.
     #[inline]
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         // SAFETY: the content follows the header in the same live allocation, is `capacity` bytes long and always
         // initialised; while a `&self` lives nobody gets a `&mut [u8]` (see `bytes_mut`).
         unsafe { slice::from_raw_parts(self.content(), self.capacity()) }
@@ -103,7 +103,7 @@ impl<C: Contents> Block<C> {
 
     /// Mutable access to the content. A shared block is copied first.
     #[inline]
-    pub fn bytes_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         if !self.is_unique() {
             self.unshare();
         }
@@ -129,13 +129,13 @@ impl<C: Contents> Block<C> {
     }
 
     /// Bytes of the whole allocation.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         HEADER_BYTES + self.capacity()
     }
 
     /// Prefetches the first `bytes` of the content.
     #[inline]
-    pub fn prefetch(&self, bytes: usize) {
+    pub(crate) fn prefetch(&self, bytes: usize) {
         for line in 0..(HEADER_BYTES + bytes).div_ceil(64) {
             prefetch::prefetch(self.header.as_ptr().cast::<u8>().wrapping_add(line * 64));
         }

@@ -20,7 +20,7 @@ use crate::base::account::Charge;
 
 /// The maximum length of a string that is compressed. Decompressing that much takes about as long as a time slice of
 /// background work.
-pub const PLAIN_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const PLAIN_BYTES_MAX: usize = 256 * 1024;
 const LEVEL: i32 = 3;
 // A large dictionary uses the next level, and `.cargo/config.toml` omits the strategies that zstd needs above level 4.
 const _: () = assert!(LEVEL < 4);
@@ -44,7 +44,7 @@ pub struct Totals {
 /// Compresses with one dictionary, or without any. The compression tables are several times as large as the
 /// decompression tables, so compressed values keep only the `Dictionary` alive, not the encoder.
 #[derive(Clone)]
-pub struct Encoder {
+pub(crate) struct Encoder {
     tables: Option<CDict<'static>>,
     dictionary: Arc<Dictionary>,
 }
@@ -92,7 +92,7 @@ impl Encoder {
 
     /// Trains a dictionary of up to `bytes_max` bytes. `samples` holds the concatenated samples, and `lengths` the
     /// length of each. Returns None if zstd cannot train on them.
-    pub fn train(totals: &Arc<Totals>, samples: &[u8], lengths: &[usize], bytes_max: usize) -> Option<Encoder> {
+    pub(crate) fn train(totals: &Arc<Totals>, samples: &[u8], lengths: &[usize], bytes_max: usize) -> Option<Encoder> {
         assert_eq!(lengths.iter().try_fold(0usize, |sum, &len| sum.checked_add(len)), Some(samples.len()));
         // Use zstd's raw interface with fixed parameters. The safe interface searches for parameters, which takes
         // several times the CPU time and memory.
@@ -166,7 +166,7 @@ impl Encoder {
 
     /// Compresses a string. None if the string is too long, or zstd runs out of memory. The result may be longer than
     /// the string.
-    pub fn compress(&self, plain: &[u8]) -> Option<Compressed> {
+    pub(crate) fn compress(&self, plain: &[u8]) -> Option<Compressed> {
         if plain.len() > PLAIN_BYTES_MAX {
             return None;
         }
@@ -317,7 +317,7 @@ impl<'a> CompressedRef<'a> {
     }
 
     /// Appends the decompressed string to `out`.
-    pub fn decompress_to(self, out: &mut Vec<u8>) {
+    pub(crate) fn decompress_to(self, out: &mut Vec<u8>) {
         let dictionary = self.dictionary();
         let frame = &self.0[HEADER_BYTES..];
         let start = out.len();

@@ -18,7 +18,7 @@ use super::shared::Shared;
 use crate::storage::size_sample::SizeSample;
 
 /// A bucket of elements that share the leading bits of their hashes.
-pub trait Segment: Clone {
+pub(crate) trait Segment: Clone {
     /// The maximum length of a segment's hash prefix, in bits.
     const DEPTH_MAX: u32;
     /// The number of elements in the segment.
@@ -38,7 +38,7 @@ const MEMORY_SAMPLES: usize = 256;
 
 /// A map from hashes to segments.
 #[derive(Clone)]
-pub struct Directory<S: Segment> {
+pub(crate) struct Directory<S: Segment> {
     root: Child<S>,
     len: u64,
 }
@@ -77,7 +77,7 @@ impl<S: Segment> Clone for Node<S> {
 
 impl<S: Segment> Directory<S> {
     /// A directory whose only segment, `first`, covers all hashes.
-    pub fn new(first: S) -> Directory<S> {
+    pub(crate) fn new(first: S) -> Directory<S> {
         Directory { len: first.count() as u64, root: Child::Segment(first) }
     }
 
@@ -94,7 +94,7 @@ impl<S: Segment> Directory<S> {
 
     /// The segment that covers `hash`.
     #[inline]
-    pub fn segment(&self, hash: u64) -> &S {
+    pub(crate) fn segment(&self, hash: u64) -> &S {
         let mut child = &self.root;
         loop {
             match child {
@@ -105,7 +105,7 @@ impl<S: Segment> Directory<S> {
     }
 
     /// Returns the segment that covers `hash`, and its depth: the number of leading bits that all its hashes share.
-    pub fn covering(&self, hash: u64) -> (&S, u32) {
+    pub(crate) fn covering(&self, hash: u64) -> (&S, u32) {
         let mut child = &self.root;
         let mut depth = 0;
         loop {
@@ -139,7 +139,7 @@ impl<S: Segment> Directory<S> {
     /// Updates the element counts after the segment that covers `hash` has gained `by` elements. `by` is negative for
     /// removals.
     #[inline]
-    pub fn adjust(&mut self, hash: u64, by: i64) {
+    pub(crate) fn adjust(&mut self, hash: u64, by: i64) {
         self.len = self.len.wrapping_add_signed(by);
         let mut child = &mut self.root;
         while let Child::Node(node) = child {
@@ -153,7 +153,7 @@ impl<S: Segment> Directory<S> {
     /// Splits the segment that covers `hash`. `part(segment, bit)` keeps the elements whose hash has that bit clear
     /// (counted from the most significant), and returns a segment with the others. Returns false, and does nothing, if
     /// the segment already has the maximum depth.
-    pub fn split(&mut self, hash: u64, mut part: impl FnMut(&mut S, u32) -> S) -> bool {
+    pub(crate) fn split(&mut self, hash: u64, mut part: impl FnMut(&mut S, u32) -> S) -> bool {
         if self.covering(hash).1 >= S::DEPTH_MAX {
             return false;
         }
@@ -172,7 +172,7 @@ impl<S: Segment> Directory<S> {
 
     /// Merges the segment that covers `hash` with its neighbour for as long as `fits(a, b)` is true, and then merges
     /// the nodes above it. `absorb(a, b)` must move all elements of `b` into `a`.
-    pub fn merge(&mut self, hash: u64, fits: impl Fn(&S, &S) -> bool, mut absorb: impl FnMut(&mut S, S)) {
+    pub(crate) fn merge(&mut self, hash: u64, fits: impl Fn(&S, &S) -> bool, mut absorb: impl FnMut(&mut S, S)) {
         while let Child::Node(root) = &mut self.root {
             let merged = merge_below(root, hash, &fits, &mut absorb);
             while let Child::Node(root) = &mut self.root
@@ -189,7 +189,7 @@ impl<S: Segment> Directory<S> {
 
     /// Finds the element with this index in an arbitrary but fixed order. Returns its segment, and its index in that
     /// segment.
-    pub fn nth(&self, mut index: u64) -> Option<(&S, usize)> {
+    pub(crate) fn nth(&self, mut index: u64) -> Option<(&S, usize)> {
         if index >= self.len {
             return None;
         }
@@ -217,7 +217,7 @@ impl<S: Segment> Directory<S> {
     }
 
     /// Visits all segments and releases each after its visit, which frees the unshared ones.
-    pub fn consume(self, visit: &mut impl FnMut(&S)) {
+    pub(crate) fn consume(self, visit: &mut impl FnMut(&S)) {
         self.root.consume(visit);
     }
 
@@ -228,7 +228,7 @@ impl<S: Segment> Directory<S> {
     }
 
     /// Bytes of all allocations: exact up to a few hundred segments, and otherwise extrapolated from a sample.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 
@@ -247,13 +247,13 @@ impl<S: Segment> Directory<S> {
 
     /// Panics if an invariant is violated. Calls `check(segment, hash, depth)` for each segment, which covers the
     /// hashes that share their first `depth` bits with `hash`.
-    pub fn check_invariants(&self, check: &mut dyn FnMut(&S, u64, u32)) {
+    pub(crate) fn check_invariants(&self, check: &mut dyn FnMut(&S, u64, u32)) {
         assert_eq!(self.root.check(0, 0, check).0, self.len);
     }
 }
 
 /// The first hash after the range that shares its first `depth` bits with `hash`. None if that range is the last.
-pub fn end_of(hash: u64, depth: u32) -> Option<u64> {
+pub(crate) fn end_of(hash: u64, depth: u32) -> Option<u64> {
     if depth == 0 {
         return None;
     }
@@ -319,7 +319,7 @@ fn merge_below<S: Segment>(
 
 /// Bit number `index` of the hash, counted from the most significant.
 #[inline]
-pub fn bit(hash: u64, index: u32) -> bool {
+pub(crate) fn bit(hash: u64, index: u32) -> bool {
     (hash << index) >> 63 == 1
 }
 

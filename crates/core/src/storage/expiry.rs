@@ -174,7 +174,7 @@ impl ExpiryIndex {
     }
 
     /// The first record.
-    pub fn first(&self) -> Option<(i64, u64)> {
+    pub(crate) fn first(&self) -> Option<(i64, u64)> {
         self.joined.iter().filter_map(ExpiryIndex::first).chain(self.own_first()).min()
     }
 
@@ -237,7 +237,7 @@ impl ExpiryIndex {
 
     /// Bytes of the index's own allocations: exact up to a few hundred leaves, and otherwise extrapolated from a
     /// sample.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let samples = self.leaves.len().min(MEMORY_SAMPLES);
         let bytes: usize = self.leaves.iter().take(samples).map(|leaf| leaf.records.capacity() * 8 + 48).sum();
         let own = if samples == 0 { 0 } else { (bytes as u128 * self.leaves.len() as u128 / samples as u128) as usize };

@@ -10,7 +10,6 @@
 
 use super::malformed::Malformed;
 use super::region::ByteRegion;
-use crate::base::rng::Rng;
 
 /// The set without members.
 pub const EMPTY: [u8; HEADER] = [2, 0, 0, 0, 0, 0, 0, 0];
@@ -19,38 +18,30 @@ const HEADER: usize = 8;
 
 /// The number of members.
 #[inline]
-pub fn len(set: &[u8]) -> usize {
+pub(crate) fn len(set: &[u8]) -> usize {
     (set.len() - HEADER) / width(set)
 }
 
 /// Member number `index` in ascending order.
-pub fn get(set: &[u8], index: usize) -> Option<i64> {
+pub(crate) fn get(set: &[u8], index: usize) -> Option<i64> {
     (index < len(set)).then(|| member(set, width(set), index))
 }
 
 /// The smallest member.
-pub fn min(set: &[u8]) -> Option<i64> {
+pub(crate) fn min(set: &[u8]) -> Option<i64> {
     get(set, 0)
 }
 
 /// The largest member.
-pub fn max(set: &[u8]) -> Option<i64> {
+pub(crate) fn max(set: &[u8]) -> Option<i64> {
     get(set, len(set).wrapping_sub(1))
-}
-
-/// A uniformly random member.
-pub fn random(set: &[u8], rng: &mut Rng) -> Option<i64> {
-    match len(set) {
-        0 => None,
-        n => get(set, rng.below(n as u64) as usize),
-    }
 }
 
 /// The index of `value`, or the index at which it would be inserted.
 ///
 /// # Errors
 /// The index at which `value` would be inserted, if it is not a member.
-pub fn find(set: &[u8], value: i64) -> Result<usize, usize> {
+pub(crate) fn find(set: &[u8], value: i64) -> Result<usize, usize> {
     let width = width(set);
     let mut low = 0;
     let mut high = len(set);
@@ -66,7 +57,7 @@ pub fn find(set: &[u8], value: i64) -> Result<usize, usize> {
 }
 
 /// Is `value` a member?
-pub fn contains(set: &[u8], value: i64) -> bool {
+pub(crate) fn contains(set: &[u8], value: i64) -> bool {
     find(set, value).is_ok()
 }
 
@@ -74,13 +65,6 @@ pub fn contains(set: &[u8], value: i64) -> bool {
 pub fn iter(set: &[u8]) -> impl ExactSizeIterator<Item = i64> + DoubleEndedIterator + '_ {
     let width = width(set);
     (0..len(set)).map(move |index| member(set, width, index))
-}
-
-/// Resets `region` to the empty set.
-pub fn clear<R: ByteRegion>(region: &mut R) {
-    let len = region.bytes().len();
-    region.splice(0, len, EMPTY.len());
-    region.bytes_mut().copy_from_slice(&EMPTY);
 }
 
 /// Adds `value`; false if it is a member already.
@@ -114,7 +98,7 @@ pub fn remove<R: ByteRegion>(region: &mut R, value: i64) -> bool {
 }
 
 /// Removes up to `n` members from index `index`; returns how many there were.
-pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> usize {
+pub(crate) fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> usize {
     let width = width(region.bytes());
     let members = len(region.bytes());
     let removed = n.min(members.saturating_sub(index));
@@ -153,7 +137,8 @@ pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
 }
 
 /// Asserts that `set` is a valid intset; for tests.
-pub fn check_invariants(set: &[u8]) {
+#[cfg(test)]
+pub(crate) fn check_invariants(set: &[u8]) {
     assert_eq!(validate(set), Ok(len(set)));
 }
 
@@ -208,6 +193,7 @@ fn widen<R: ByteRegion>(region: &mut R, to: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::rng::Rng;
     use std::collections::BTreeSet;
 
     #[test]
@@ -232,11 +218,7 @@ mod tests {
                 match rng.below(5) {
                     0..=2 => assert_eq!(insert(&mut set, value), model.insert(value)),
                     3 => assert_eq!(remove(&mut set, value), model.remove(&value)),
-                    _ => {
-                        if let Some(member) = random(&set, &mut rng) {
-                            assert!(model.remove(&member) && remove(&mut set, member));
-                        }
-                    }
+                    _ => {}
                 }
                 check_invariants(&set);
                 assert!(iter(&set).eq(model.iter().copied()));

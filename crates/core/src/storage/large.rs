@@ -13,14 +13,14 @@ pub(crate) const LARGE_POINTER_BYTES: usize = size_of::<NonNull<u8>>();
 
 /// An out-of-line entry: a field (or member) and its value, stored consecutively in one buffer.
 #[derive(Clone)]
-pub struct LargeEntry {
+pub(crate) struct LargeEntry {
     field_bytes: usize,
     bytes: Box<[u8]>,
 }
 
 impl LargeEntry {
     /// An entry of these two parts.
-    pub fn new(field: &[u8], value: &[u8]) -> Shared<LargeEntry> {
+    pub(crate) fn new(field: &[u8], value: &[u8]) -> Shared<LargeEntry> {
         super::adoption::offered(field, value)
             .unwrap_or_else(|| LargeEntry::of_buffer([field, value].concat(), field.len()))
     }
@@ -31,23 +31,23 @@ impl LargeEntry {
     }
 
     /// The field, or the member of a sorted set.
-    pub fn field(&self) -> &[u8] {
+    pub(crate) fn field(&self) -> &[u8] {
         &self.bytes[..self.field_bytes]
     }
 
     /// The value; empty for a member.
-    pub fn value(&self) -> &[u8] {
+    pub(crate) fn value(&self) -> &[u8] {
         &self.bytes[self.field_bytes..]
     }
 
     /// Bytes of its allocations.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<usize>() + size_of::<LargeEntry>() + super::alloc::good_size(self.bytes.len())
     }
 }
 
 /// Writes the pointer into the first bytes of `at`, which then own the reference.
-pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
+pub(crate) fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
     let at = &mut at[..LARGE_POINTER_BYTES];
     // SAFETY: the slice is long enough for a pointer, and the write needs no alignment.
     unsafe { at.as_mut_ptr().cast::<NonNull<u8>>().write_unaligned(entry.into_raw()) };
@@ -58,7 +58,7 @@ pub fn put(at: &mut [u8], entry: Shared<LargeEntry>) {
 /// # Safety
 /// The bytes at the start of `at` were written by `put`, or moved from there by a byte copy, and their reference has
 /// not been released.
-pub unsafe fn at(at: &[u8]) -> &LargeEntry {
+pub(crate) unsafe fn at(at: &[u8]) -> &LargeEntry {
     // SAFETY: the entry lives as long as the bytes that own its reference, and the result borrows those bytes.
     unsafe { Shared::peek(pointer(at)) }
 }
@@ -67,7 +67,7 @@ pub unsafe fn at(at: &[u8]) -> &LargeEntry {
 ///
 /// # Safety
 /// As for `at`.
-pub unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
+pub(crate) unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
     // SAFETY: guaranteed by the caller.
     let mut entry = unsafe { held(at) };
     if let Some(entry) = entry.relocate(mover) {
@@ -80,7 +80,7 @@ pub unsafe fn relocate(at: &mut [u8], mover: &mut Mover) {
 ///
 /// # Safety
 /// The requirements of the function `at` apply, except that the bytes need not own a reference yet.
-pub unsafe fn retain(at: &[u8]) {
+pub(crate) unsafe fn retain(at: &[u8]) {
     // SAFETY: the entry is alive, since the bytes copied from still own a reference.
     let entry = unsafe { held(at) };
     std::mem::forget(Shared::clone(&*entry));
@@ -90,7 +90,7 @@ pub unsafe fn retain(at: &[u8]) {
 ///
 /// # Safety
 /// As for `at`.
-pub unsafe fn release(at: &[u8]) {
+pub(crate) unsafe fn release(at: &[u8]) {
     // SAFETY: the caller gives up the reference that the bytes own.
     drop(ManuallyDrop::into_inner(unsafe { held(at) }));
 }

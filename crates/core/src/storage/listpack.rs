@@ -31,7 +31,7 @@ pub use entry::entry_bytes;
 /// Bytes before the first entry.
 pub const HEADER: usize = 6;
 /// Longer elements are never stored in a listpack: `quicklist` gives them nodes of their own.
-pub const BYTES_MAX: usize = 1 << 30;
+pub(crate) const BYTES_MAX: usize = 1 << 30;
 /// The listpack without elements.
 pub const EMPTY: [u8; 7] = [7, 0, 0, 0, 0, 0, END];
 
@@ -91,7 +91,7 @@ impl<'a> Needle<'a> {
     /// Whether `element` equals this text. A listpack from another server may store an integer as a string, so both
     /// forms are compared.
     #[inline]
-    pub fn matches(&self, element: Element<'_>) -> bool {
+    pub(crate) fn matches(&self, element: Element<'_>) -> bool {
         match element {
             Element::Int(value) => self.int == Some(value),
             Element::Str(text) => text == self.text,
@@ -109,23 +109,23 @@ pub fn count(lp: &[u8]) -> usize {
 
 /// The offset after the last entry, where [`insert_at`] appends.
 #[inline]
-pub fn end(lp: &[u8]) -> usize {
+pub(crate) fn end(lp: &[u8]) -> usize {
     lp.len() - 1
 }
 
 /// The first element's offset.
-pub fn first(lp: &[u8]) -> Option<usize> {
+pub(crate) fn first(lp: &[u8]) -> Option<usize> {
     (lp.len() > EMPTY.len()).then_some(HEADER)
 }
 
 /// The last element's offset.
-pub fn last(lp: &[u8]) -> Option<usize> {
+pub(crate) fn last(lp: &[u8]) -> Option<usize> {
     prev(lp, end(lp))
 }
 
 /// The offset of the element after the one at `at`.
 #[inline]
-pub fn next(lp: &[u8], at: usize) -> Option<usize> {
+pub(crate) fn next(lp: &[u8], at: usize) -> Option<usize> {
     let next = skip(lp, at);
     (next < end(lp)).then_some(next)
 }
@@ -149,7 +149,7 @@ pub(crate) fn get_and_next(lp: &[u8], at: usize) -> (Element<'_>, usize) {
 
 /// The offset after the element at `at`, which may be the [`end`].
 #[inline]
-pub fn behind(lp: &[u8], at: usize) -> usize {
+pub(crate) fn behind(lp: &[u8], at: usize) -> usize {
     skip(lp, at)
 }
 
@@ -177,7 +177,7 @@ pub fn seek(lp: &[u8], index: usize) -> Option<usize> {
 
 /// The offset of the first element that matches `needle`, starting at `at` (an element's offset or the [`end`]). After
 /// each comparison, `skipped` elements are skipped.
-pub fn find(lp: &[u8], mut at: usize, needle: &Needle<'_>, skipped: usize) -> Option<usize> {
+pub(crate) fn find(lp: &[u8], mut at: usize, needle: &Needle<'_>, skipped: usize) -> Option<usize> {
     let end = end(lp);
     while at < end {
         let (element, mut next) = decode(lp, at);
@@ -216,7 +216,7 @@ pub struct Iter<'a> {
 
 impl Iter<'_> {
     /// The offset of the element that `next` will return, or where the iteration ends.
-    pub fn offset(&self) -> usize {
+    pub(crate) fn offset(&self) -> usize {
         self.front
     }
 }
@@ -247,7 +247,7 @@ impl DoubleEndedIterator for Iter<'_> {
 }
 
 /// Resets `region` to the empty listpack.
-pub fn clear<R: ByteRegion>(region: &mut R) {
+pub(crate) fn clear<R: ByteRegion>(region: &mut R) {
     let len = region.bytes().len();
     region.splice(0, len, EMPTY.len());
     region.bytes_mut().copy_from_slice(&EMPTY);
@@ -389,7 +389,7 @@ pub enum Order {
 }
 
 /// Appends all elements of the listpack `other`.
-pub fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
+pub(crate) fn append<R: ByteRegion>(region: &mut R, other: &[u8]) {
     let count = header_count(region.bytes());
     let more = header_count(other);
     let entries = &other[HEADER..end(other)];
@@ -514,7 +514,8 @@ pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
 }
 
 /// Asserts that `lp` is a valid listpack; for tests.
-pub fn check_invariants(lp: &[u8]) {
+#[cfg(test)]
+pub(crate) fn check_invariants(lp: &[u8]) {
     let elements = validate(lp).expect("a valid listpack");
     assert_eq!(elements, count(lp));
 }

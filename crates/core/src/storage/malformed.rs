@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
     /// Where in the bytes the check failed.
-    pub offset: usize,
+    pub(crate) offset: usize,
     /// A description of the problem.
     pub what: &'static str,
 }

@@ -197,7 +197,7 @@ impl Mover {
 /// A position in a tree: one child index per level, with the root's in the highest byte. If the tree changes between
 /// two steps of a traversal, nodes may be skipped or visited twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TreePath(u64);
+pub(crate) struct TreePath(u64);
 
 impl TreePath {
     const LEVELS: u32 = u64::BITS / 8;

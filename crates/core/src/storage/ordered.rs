@@ -109,7 +109,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// Mutable access to the value of a key.
-    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
     {
@@ -131,7 +131,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// Sets a key's value, and returns the previous one.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(root) = &mut self.root else {
             self.root = Some(Shared::new(Node::Leaf(vec![(key, value)])));
             self.len = 1;
@@ -148,7 +148,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// Removes a key. Returns the value that it had.
-    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
@@ -178,7 +178,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// Mutable access to the value of the greatest key.
-    pub fn last_mut(&mut self) -> Option<(&K, &mut V)> {
+    pub(crate) fn last_mut(&mut self) -> Option<(&K, &mut V)> {
         let mut node = self.root.as_mut()?;
         loop {
             match node.make_mut() {
@@ -296,7 +296,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
 
     /// The memory of the nodes, excluding allocations owned by keys and values. It is exact for a map with few leaves,
     /// and estimated otherwise.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let Some(root) = &self.root else { return 0 };
         let mut sample = MemorySample::default();
         sample.add_leaves(root);
@@ -307,12 +307,12 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     }
 
     /// The approximate number of allocations that dropping the map frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         self.len / (FANOUT / 2) + 1
     }
 
     /// Asserts the key order, the node sizes, and that all leaves have the same depth.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         assert_eq!(self.iter().count(), self.len);
         assert_eq!(self.root.is_none(), self.len == 0);
         let mut before = None;
@@ -532,7 +532,7 @@ impl<'a, K: Ord + Clone, V: Clone> Iterator for Iter<'a, K, V> {
 }
 
 /// See `OrderedMap::iter_back_from`.
-pub struct IterBack<'a, K, V> {
+pub(crate) struct IterBack<'a, K, V> {
     map: &'a OrderedMap<K, V>,
     run: &'a [(K, V)],
 }

@@ -69,7 +69,7 @@ impl<'a> Item<'a> {
 
     /// The item that stores `number`, exactly.
     #[inline]
-    pub fn from_f64(number: f64) -> Item<'static> {
+    pub(crate) fn from_f64(number: f64) -> Item<'static> {
         // The cast saturates and truncates, so equal bits after the round trip mean that the conversion is exact. The
         // exception is 2^63, which saturates to 2^63 - 1 and rounds back up, so `i64::MAX` is excluded.
         let int = number as i64;
@@ -88,7 +88,7 @@ impl<'a> Item<'a> {
 
     /// The item as an element of text; None for a float, which the caller must format.
     #[inline]
-    pub fn element(self) -> Option<Element<'a>> {
+    pub(crate) fn element(self) -> Option<Element<'a>> {
         match self {
             Item::Int(value) => Some(Element::Int(value)),
             Item::Str(text) => Some(Element::Str(text)),
@@ -123,7 +123,7 @@ pub fn count(packed: &[u8]) -> usize {
 
 /// The offset of the first item, or of the end.
 #[inline]
-pub fn start(packed: &[u8]) -> usize {
+pub(crate) fn start(packed: &[u8]) -> usize {
     let mut at = 0;
     while packed[at] & 0x80 != 0 {
         at += 1;
@@ -144,7 +144,7 @@ pub fn next(packed: &[u8], at: usize) -> usize {
 
 /// The offset `items` items after `at`, or the end if there are fewer.
 #[inline]
-pub fn skip(packed: &[u8], mut at: usize, items: usize) -> usize {
+pub(crate) fn skip(packed: &[u8], mut at: usize, items: usize) -> usize {
     for _ in 0..items {
         if at >= packed.len() {
             break;
@@ -155,13 +155,13 @@ pub fn skip(packed: &[u8], mut at: usize, items: usize) -> usize {
 }
 
 /// The offset of item number `index`.
-pub fn seek(packed: &[u8], index: usize) -> Option<usize> {
+pub(crate) fn seek(packed: &[u8], index: usize) -> Option<usize> {
     let at = skip(packed, start(packed), index);
     (at < packed.len()).then_some(at)
 }
 
 /// The number of items before offset `at`.
-pub fn index_of(packed: &[u8], at: usize) -> usize {
+pub(crate) fn index_of(packed: &[u8], at: usize) -> usize {
     let mut here = start(packed);
     let mut index = 0;
     while here < at {
@@ -173,7 +173,7 @@ pub fn index_of(packed: &[u8], at: usize) -> usize {
 
 /// The item at `at`.
 #[inline]
-pub fn get(packed: &[u8], at: usize) -> Item<'_> {
+pub(crate) fn get(packed: &[u8], at: usize) -> Item<'_> {
     let code = packed[at];
     match code {
         0..STR_16 => Item::Str(&packed[at + 1..at + 1 + usize::from(code)]),
@@ -216,7 +216,7 @@ pub fn iter(packed: &[u8]) -> Iter<'_> {
 }
 
 /// The items from offset `at` (an item's or the end) on.
-pub fn iter_from(packed: &[u8], at: usize) -> Iter<'_> {
+pub(crate) fn iter_from(packed: &[u8], at: usize) -> Iter<'_> {
     Iter { packed, at }
 }
 
@@ -227,12 +227,7 @@ pub struct Iter<'a> {
     at: usize,
 }
 
-impl Iter<'_> {
-    /// The offset of the item that `next` will return, or of the end.
-    pub fn offset(&self) -> usize {
-        self.at
-    }
-}
+impl Iter<'_> {}
 
 impl<'a> Iterator for Iter<'a> {
     type Item = Item<'a>;
@@ -250,7 +245,7 @@ impl<'a> Iterator for Iter<'a> {
 
 /// The bytes that `item` takes.
 #[inline]
-pub fn item_bytes(item: Item<'_>) -> usize {
+pub(crate) fn item_bytes(item: Item<'_>) -> usize {
     match item {
         Item::Int(SMALL_MIN..=SMALL_MAX) => 1,
         Item::Int(value) => 1 + int_bytes(value),
@@ -263,16 +258,9 @@ pub fn item_bytes(item: Item<'_>) -> usize {
     }
 }
 
-/// Resets `region` to the empty sequence.
-pub fn clear<R: ByteRegion>(region: &mut R) {
-    let len = region.bytes().len();
-    region.splice(0, len, EMPTY.len());
-    region.bytes_mut().copy_from_slice(&EMPTY);
-}
-
 /// Inserts `items` before the item at `at`, which may be the end. Returns the offset of the first inserted item, which
 /// is `at` unless the count in the header now needs more bytes.
-pub fn insert_at<R: ByteRegion>(region: &mut R, at: usize, items: &[Item<'_>]) -> usize {
+pub(crate) fn insert_at<R: ByteRegion>(region: &mut R, at: usize, items: &[Item<'_>]) -> usize {
     let bytes: usize = items.iter().map(|&item| item_bytes(item)).sum();
     region.splice(at, 0, bytes);
     let mut out = &mut region.bytes_mut()[at..at + bytes];

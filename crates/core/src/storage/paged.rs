@@ -120,14 +120,9 @@ impl PagedBytes {
         }
     }
 
-    /// Is the length zero?
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// The byte at `offset`.
     #[inline]
-    pub fn get(&self, offset: usize) -> u8 {
+    pub(crate) fn get(&self, offset: usize) -> u8 {
         self.array::<1>(offset)[0]
     }
 
@@ -187,7 +182,7 @@ impl PagedBytes {
 
     /// Requests the cache line of the byte at `offset`.
     #[inline]
-    pub fn prefetch(&self, offset: usize) {
+    pub(crate) fn prefetch(&self, offset: usize) {
         if let Repr::Large(large) = &self.0 {
             prefetch(large.extents[offset / EXTENT_BYTES].base.as_ptr().wrapping_add(offset % EXTENT_BYTES));
         }
@@ -218,7 +213,7 @@ impl PagedBytes {
     }
 
     /// Bytes of all allocations, with patches at their nominal size.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let Repr::Large(large) = &self.0 else { return super::alloc::good_size(self.len()) };
         let patches = large.extents.iter().filter_map(|extent| extent.patches.as_ref());
         let patch_bytes = patches.map(|patches| 4 * patches.count + size_of_val(&patches.pages[..])).sum::<usize>();
@@ -226,7 +221,7 @@ impl PagedBytes {
     }
 
     /// Moves a small array out of a nearly empty page. Extents take whole pages, which do not fragment.
-    pub fn defragment(&mut self, mover: &mut Mover) {
+    pub(crate) fn defragment(&mut self, mover: &mut Mover) {
         if let Repr::Small(bytes) = &mut self.0 {
             mover.relocate_slice(bytes);
         }

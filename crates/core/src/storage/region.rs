@@ -16,14 +16,14 @@ pub trait ByteRegion {
 }
 
 /// A view of a region that skips its first `start` bytes.
-pub struct Behind<'r, R> {
+pub(crate) struct Behind<'r, R> {
     region: &'r mut R,
     start: usize,
 }
 
 impl<R: ByteRegion> Behind<'_, R> {
     /// Creates a view of `region` that skips its first `start` bytes.
-    pub fn new(region: &mut R, start: usize) -> Behind<'_, R> {
+    pub(crate) fn new(region: &mut R, start: usize) -> Behind<'_, R> {
         assert!(start <= region.bytes().len());
         Behind { region, start }
     }

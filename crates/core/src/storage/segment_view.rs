@@ -15,9 +15,9 @@ use super::mover::Mover;
 pub(crate) const HEAD: usize = 8;
 
 /// A read-only view of the packed bytes. `C` is the layout after the head; its module adds the layout-specific methods.
-pub struct View<'a, C> {
+pub(crate) struct View<'a, C> {
     /// All of the block's content.
-    pub bytes: &'a [u8],
+    pub(crate) bytes: &'a [u8],
     layout: PhantomData<C>,
 }
 
@@ -33,25 +33,25 @@ impl<C> Copy for View<'_, C> {}
 impl<'a, C> View<'a, C> {
     /// Creates a view of these bytes.
     #[inline]
-    pub fn of(bytes: &'a [u8]) -> View<'a, C> {
+    pub(crate) fn of(bytes: &'a [u8]) -> View<'a, C> {
         View { bytes, layout: PhantomData }
     }
 
     /// The number of elements.
     #[inline]
-    pub fn count(self) -> usize {
+    pub(crate) fn count(self) -> usize {
         u16_at(self.bytes, 0)
     }
 
     /// The capacity, in elements.
     #[inline]
-    pub fn slots(self) -> usize {
+    pub(crate) fn slots(self) -> usize {
         u16_at(self.bytes, 2)
     }
 
     /// Bytes of the packed elements.
     #[inline]
-    pub fn end(self) -> usize {
+    pub(crate) fn end(self) -> usize {
         u16_at(self.bytes, 4)
     }
 }
@@ -106,7 +106,7 @@ pub(crate) fn relocate<L: Layout>(block: &mut Block<L>, mover: &mut Mover) {
 impl<C: Contents> Block<C> {
     /// A view that interprets the content according to its layout.
     #[inline]
-    pub fn view(&self) -> View<'_, C> {
+    pub(crate) fn view(&self) -> View<'_, C> {
         View::of(self.bytes())
     }
 }

@@ -70,7 +70,7 @@ impl<T> Shared<T> {
     }
 
     /// Mutable access to the value, unless it is shared.
-    pub fn get_mut(&mut self) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self) -> Option<&mut T> {
         if !self.is_unique() {
             return None;
         }
@@ -178,7 +178,7 @@ impl<T: Default> Default for Shared<T> {
 
 impl<T: Clone> Shared<T> {
     /// Mutable access to the value. A shared value is copied first.
-    pub fn make_mut(&mut self) -> &mut T {
+    pub(crate) fn make_mut(&mut self) -> &mut T {
         if !self.is_unique() {
             *self = Shared::new(self.inner().value.clone());
         }

@@ -428,13 +428,6 @@ impl Table {
         Some(entry)
     }
 
-    /// Reinserts a removed entry under its own key.
-    pub fn reinsert(&mut self, entry: OwnedEntry) {
-        let hash = self.hash(entry.read().key());
-        debug_assert!(self.get(hash, entry.read().key()).is_none());
-        self.place(hash, entry.into_raw());
-    }
-
     /// Inserts an entry with this hash. Its key must not be in the table.
     pub fn insert_owned(&mut self, hash: u64, entry: OwnedEntry) {
         debug_assert!(self.get(hash, entry.read().key()).is_none());

@@ -2,18 +2,17 @@
 
 use std::ops::Deref;
 
-use super::bitmap::Operation;
 use crate::storage::simd::combine_bytes;
 
 /// The result is computed in blocks that stay in the CPU's first cache.
 const BLOCK_BYTES: usize = 8192;
 
 /// Applies a bitwise operation to one or more strings. Shorter strings are padded with zeros.
-pub fn combine_bits(operation: Operation, strings: &[impl Deref<Target = [u8]>]) -> Vec<u8> {
-    combine(operation, &strings.iter().map(|string| &**string).collect::<Vec<_>>())
+pub fn combine(operation: Operation, strings: &[impl Deref<Target = [u8]>]) -> Vec<u8> {
+    combine_slices(operation, &strings.iter().map(|string| &**string).collect::<Vec<_>>())
 }
 
-fn combine(operation: Operation, strings: &[&[u8]]) -> Vec<u8> {
+fn combine_slices(operation: Operation, strings: &[&[u8]]) -> Vec<u8> {
     let operation = if operation == Operation::One && strings.len() == 2 { Operation::Xor } else { operation };
     let len = strings.iter().map(|string| string.len()).max().unwrap_or(0);
     let mut result = Vec::with_capacity(len);
@@ -84,6 +83,45 @@ fn combine_block<'a>(
     }
 }
 
+/// What BITOP does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    And,
+    Or,
+    Xor,
+    Not,
+    /// The bits that are set in the first source, but in no other.
+    Diff,
+    /// The bits that are set in any other source, but not in the first.
+    Diff1,
+    /// The bits that are set in the first source and in at least one other.
+    AndOr,
+    /// The bits that are set in exactly one source.
+    One,
+}
+
+impl Operation {
+    /// The operation of this upper-case name.
+    pub fn parse(name: &[u8]) -> Option<Operation> {
+        Some(match name {
+            b"AND" => Operation::And,
+            b"OR" => Operation::Or,
+            b"XOR" => Operation::Xor,
+            b"NOT" => Operation::Not,
+            b"DIFF" => Operation::Diff,
+            b"DIFF1" => Operation::Diff1,
+            b"ANDOR" => Operation::AndOr,
+            b"ONE" => Operation::One,
+            _ => return None,
+        })
+    }
+
+    /// Does the operation require at least two sources?
+    pub fn needs_two(self) -> bool {
+        matches!(self, Operation::Diff | Operation::Diff1 | Operation::AndOr)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,7 +134,7 @@ mod tests {
         for name in ["AND", "OR", "XOR", "NOT", "DIFF", "DIFF1", "ANDOR", "ONE"].repeat(5) {
             let mut string = |_| (0..rng.below(3 * BLOCK_BYTES as u64)).map(|_| rng.next_u64() as u8).collect();
             let strings: Vec<Vec<u8>> = (0..if name == "NOT" { 1 } else { 4 }).map(&mut string).collect();
-            let result = combine_bits(Operation::parse(name.as_bytes()).unwrap(), &strings);
+            let result = combine(Operation::parse(name.as_bytes()).unwrap(), &strings);
             assert_eq!(Some(result.len()), strings.iter().map(Vec::len).max());
             for at in 0..result.len() {
                 let bit = |bytes: &Vec<u8>| bytes.get(at).is_some_and(|byte| byte >> (at % 8) & 1 == 1);

@@ -66,50 +66,6 @@ pub fn position(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize>
     None
 }
 
-/// What BITOP does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    And,
-    Or,
-    Xor,
-    Not,
-    /// The bits that are set in the first source, but in no other.
-    Diff,
-    /// The bits that are set in any other source, but not in the first.
-    Diff1,
-    /// The bits that are set in the first source and in at least one other.
-    AndOr,
-    /// The bits that are set in exactly one source.
-    One,
-}
-
-impl Operation {
-    /// The operation of this upper-case name.
-    pub fn parse(name: &[u8]) -> Option<Operation> {
-        Some(match name {
-            b"AND" => Operation::And,
-            b"OR" => Operation::Or,
-            b"XOR" => Operation::Xor,
-            b"NOT" => Operation::Not,
-            b"DIFF" => Operation::Diff,
-            b"DIFF1" => Operation::Diff1,
-            b"ANDOR" => Operation::AndOr,
-            b"ONE" => Operation::One,
-            _ => return None,
-        })
-    }
-
-    /// Does the operation require at least two sources?
-    pub fn needs_two(self) -> bool {
-        matches!(self, Operation::Diff | Operation::Diff1 | Operation::AndOr)
-    }
-}
-
-/// Applies a bitwise operation to one or more strings. Shorter strings are padded with zeros.
-pub fn combine(operation: Operation, strings: &[Vec<u8>]) -> Vec<u8> {
-    super::bit_operation::combine_bits(operation, strings)
-}
-
 /// What happens to a number that does not fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overflow {
@@ -121,7 +77,7 @@ pub enum Overflow {
 /// An integer type of BITFIELD: up to 64 bits signed, 63 unsigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    pub is_signed: bool,
+    pub(crate) is_signed: bool,
     pub bits: u32,
 }
 

@@ -16,7 +16,7 @@ pub struct Digest([u8; 20]);
 
 impl Digest {
     /// Adds a part whose order does not matter.
-    pub fn add(&mut self, part: &[u8]) {
+    pub(crate) fn add(&mut self, part: &[u8]) {
         let hash = Sha1::digest(part);
         for (byte, other) in self.0.iter_mut().zip(hash) {
             *byte ^= other;

@@ -68,16 +68,8 @@ impl<'a> ListRef<'a> {
         self.len() == 0
     }
 
-    /// Element number `index`.
-    pub fn get(self, index: usize) -> Option<Entry<'a>> {
-        match self {
-            ListRef::Packed(lp) => listpack::seek(lp, index).map(|at| Entry::Packed(listpack::get(lp, at))),
-            ListRef::Quick(list) => list.get(index),
-        }
-    }
-
     /// Iterates from element `index`, inclusive, in the direction `order`.
-    pub fn iter_from(self, index: usize, order: Order) -> Elements<'a> {
+    pub(crate) fn iter_from(self, index: usize, order: Order) -> Elements<'a> {
         let lp = match self {
             ListRef::Quick(list) => return Elements::Quick(list.iter_from(index, order)),
             ListRef::Packed(lp) => lp,
@@ -91,11 +83,6 @@ impl<'a> ListRef<'a> {
                 Elements::Backward(listpack::iter_between(lp, listpack::HEADER, behind))
             }
         }
-    }
-
-    /// All elements from the first on.
-    pub fn iter(self) -> Elements<'a> {
-        self.iter_from(0, Order::Forward)
     }
 
     /// Passes the elements from `index` on to `visit`, in the direction `order`, until it breaks. Unlike `iter_from`,
@@ -115,11 +102,6 @@ impl<'a> ListRef<'a> {
             ListRef::Quick(list) => list.for_range(start, count, visit),
         }
     }
-}
-
-/// The encoding of a list, as OBJECT ENCODING reports it.
-pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
-    if entry.encoding() == Encoding::Listpack { "listpack" } else { "quicklist" }
 }
 
 /// The empty list, for a key about to be added.
@@ -216,7 +198,7 @@ pub fn replace(entry: &mut EntryMut<'_>, index: usize, value: &[u8], limits: Nod
 }
 
 /// Removes up to `count` elements from index `start`.
-pub fn remove_range(entry: &mut EntryMut<'_>, start: usize, count: usize, limits: NodeLimits) {
+pub(crate) fn remove_range(entry: &mut EntryMut<'_>, start: usize, count: usize, limits: NodeLimits) {
     match entry.object_mut() {
         Some(Object::List(list)) => {
             list.remove_range(start, count, limits);
@@ -329,9 +311,9 @@ mod tests {
                 let list = ListRef::of(read).expect("a list");
                 assert_eq!(list.len(), model.len());
                 let text = |entry: Entry<'_>| entry.as_bytes(&mut itoa::Buffer::new()).to_vec();
-                assert!(list.iter().map(text).eq(model.iter().cloned()));
+                assert!(list.iter_from(0, Order::Forward).map(text).eq(model.iter().cloned()));
                 let from = rng.below(model.len() as u64 + 1) as usize;
-                assert_eq!(list.get(from).map(text), model.get(from).cloned());
+                assert_eq!(list.iter_from(from, Order::Forward).next().map(text), model.get(from).cloned());
                 if from < model.len() {
                     let back = model[..=from].iter().rev().cloned();
                     assert!(list.iter_from(from, Order::Backward).map(text).eq(back));

@@ -628,7 +628,7 @@ impl Db<'_> {
     }
 
     /// Has this key expired?
-    pub fn is_due(&self, entry: EntryRef<'_>) -> bool {
+    pub(crate) fn is_due(&self, entry: EntryRef<'_>) -> bool {
         is_due(entry.expire_at(), self.keyspace.now.0)
     }
 

@@ -108,14 +108,14 @@ impl Events {
 
     /// Queues a notification if its class is wanted.
     #[inline]
-    pub fn notify(&mut self, class: Notify, event: &'static str, key: &[u8], db: DbIndex) {
+    pub(crate) fn notify(&mut self, class: Notify, event: &'static str, key: &[u8], db: DbIndex) {
         if self.notify_flags.has(class) {
             self.notify_slow(class, event, key, db, Vec::new());
         }
     }
 
     /// Queues a notification that names members or fields.
-    pub fn notify_subkeys(
+    pub(crate) fn notify_subkeys(
         &mut self,
         class: Notify,
         event: &'static str,
@@ -131,7 +131,7 @@ impl Events {
 
     /// Does notify-keyspace-events ask for the members or fields of events of this class?
     #[inline]
-    pub fn wants_subkeys(&self, class: Notify) -> bool {
+    pub(crate) fn wants_subkeys(&self, class: Notify) -> bool {
         let any = Notify::SUBKEYSPACE.or(Notify::SUBKEYEVENT).or(Notify::SUBKEYSPACEITEM).or(Notify::SUBKEYSPACEEVENT);
         self.notify_flags.has(class) && self.notify_flags.has(any)
     }

@@ -62,15 +62,15 @@ pub struct EvictionPolicy {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     /// A greater score is evicted sooner.
-    pub score: u64,
-    pub db: DbIndex,
+    pub(crate) score: u64,
+    pub(crate) db: DbIndex,
     /// The hash of the candidate's key, used to look its entry up again.
-    pub hash: u64,
+    pub(crate) hash: u64,
 }
 
 /// The best eviction candidates so far, sorted so that the best is last.
 #[derive(Debug, Default)]
-pub struct Pool {
+pub(crate) struct Pool {
     pub(super) candidates: Vec<Candidate>,
     /// The number of keys that may still be evicted before the next batch of samples is taken.
     pub(super) victims_left: usize,

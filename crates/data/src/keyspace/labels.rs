@@ -10,9 +10,9 @@ use crate::types::timeseries::read_series;
 
 #[derive(Default)]
 pub(super) struct SeriesAndSuggestions {
-    pub labels: LabelIndex,
+    pub(crate) labels: LabelIndex,
     /// The number of time series and suggestion dictionaries, which older replicas cannot load.
-    pub count: usize,
+    pub(crate) count: usize,
 }
 
 impl SeriesAndSuggestions {

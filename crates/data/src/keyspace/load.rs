@@ -14,16 +14,16 @@ pub struct LoadedKey {
     /// The key's database.
     pub db: DbIndex,
     /// The hash of the key's name, computed with the keyspace's seed.
-    pub hash: u64,
+    pub(crate) hash: u64,
     /// The expiry times of the key and of its hash fields.
-    pub expiries: Expiries,
+    pub(crate) expiries: Expiries,
     /// The entry.
     pub entry: OwnedEntry,
 }
 
 impl LoadedKey {
     /// Wraps an entry for this database, and reads its expiry times.
-    pub fn new(db: DbIndex, hash: u64, entry: OwnedEntry) -> LoadedKey {
+    pub(crate) fn new(db: DbIndex, hash: u64, entry: OwnedEntry) -> LoadedKey {
         LoadedKey { db, hash, expiries: Expiries::of(entry.read()), entry }
     }
 }

@@ -90,7 +90,7 @@ pub struct AccessNotes {
 
 impl AccessNotes {
     /// The access bits of a new key: its frequency under LFU, its idle time under LRU and LRM, or else the default.
-    pub fn bits(self, policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
+    pub(crate) fn bits(self, policy: &KeyspacePolicy, now: UnixMillis) -> u32 {
         match (policy.access, self) {
             (AccessPolicy::Lfu, AccessNotes { frequency: Some(counter), .. }) => lfu_of_counter(counter, now),
             (AccessPolicy::Lru | AccessPolicy::Lrm, AccessNotes { idle_seconds: Some(seconds), .. }) => {
@@ -103,7 +103,7 @@ impl AccessNotes {
 
 /// The key's access bits after a read or another access.
 #[inline]
-pub fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {
+pub(crate) fn accessed(lru: u32, policy: &KeyspacePolicy, now: UnixMillis, rng: &mut Rng) -> u32 {
     match policy.access {
         AccessPolicy::Lru => lru_clock(now),
         AccessPolicy::Lrm => lru,

@@ -86,7 +86,7 @@ pub struct KeyspaceStats {
 pub struct KeyspacePolicy {
     pub access: AccessPolicy,
     pub lfu_log_factor: u32,
-    pub lfu_decay_time: u32,
+    pub(crate) lfu_decay_time: u32,
     pub lazyfree_lazy_expire: bool,
     pub lazyfree_lazy_eviction: bool,
     pub lazyfree_lazy_server_del: bool,

@@ -70,18 +70,13 @@ impl SnapshotPiece {
 
     /// Like `iter`, with write access. The writer can then take large values out of their entries and free them
     /// incrementally.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (DbIndex, EntryCopy<'_>)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (DbIndex, EntryCopy<'_>)> {
         dbs_of(&self.runs).zip(self.entries.iter_mut())
     }
 
     /// Number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
-    }
-
-    /// Is the piece empty?
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 
     /// The database and approximate size of the entries. None unless all belong to one database and none has a large

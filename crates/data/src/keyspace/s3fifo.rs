@@ -55,7 +55,7 @@ pub struct Queues {
 /// The oldest sampled key of the queue from which to evict next.
 #[derive(Clone, Copy)]
 pub(super) struct Oldest {
-    pub candidate: Candidate,
+    pub(crate) candidate: Candidate,
     is_small: bool,
 }
 

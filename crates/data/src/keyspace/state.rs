@@ -48,9 +48,9 @@ struct Indexes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiries {
     /// When the key expires.
-    pub key: Option<i64>,
+    pub(crate) key: Option<i64>,
     /// When the first field of a hash expires.
-    pub field: Option<i64>,
+    pub(crate) field: Option<i64>,
 }
 
 /// Table and indexes, borrowed for a change.
@@ -425,7 +425,7 @@ impl Expiries {
 
     /// The expiry times of an entry.
     #[inline]
-    pub fn of(entry: EntryRef<'_>) -> Expiries {
+    pub(crate) fn of(entry: EntryRef<'_>) -> Expiries {
         Expiries { key: entry.expire_at(), field: next_field_expiry(entry) }
     }
 }

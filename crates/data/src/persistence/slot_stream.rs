@@ -50,14 +50,9 @@ pub enum Encoded {
 }
 
 impl SlotStream {
-    /// Returns the node's handle, and the job that encodes the stream. The job sleeps `key_delay_us` microseconds per
-    /// key, for tests.
-    pub fn new(key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
-        SlotStream::with_ledger(&Ledger::default(), key_delay_us, wake, sleep)
-    }
-
-    /// Like `new`, with the buffers charged to `ledger`.
-    pub fn with_ledger(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
+    /// Returns the node's handle, and the job that encodes the stream. Its buffers are charged to `ledger`. The job
+    /// sleeps `key_delay_us` microseconds per key, for tests.
+    pub fn new(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
         let (requests, received) = channel();
         let (sender, output) = channel();
         let sink = CommandSink::new(
@@ -205,7 +200,7 @@ mod tests {
     fn keys_and_commands_keep_their_order() {
         let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
         keyspace.db(DbIndex(1)).set_value(b"{tag}", Type::String, NewValue::Int(5), KeepTtl::At(77));
-        let (mut stream, mut job) = SlotStream::with_ledger(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
+        let (mut stream, mut job) = SlotStream::new(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
         for _ in 0..2 {
             keyspace.begin_slot_walk(Slot::of_key(b"{tag}"));
             let pieces = std::iter::repeat_with(|| keyspace.slot_walk_step().1).take(2);

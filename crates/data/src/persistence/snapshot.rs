@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::account::{Account, Charge, Ledger};
+use crate::base::account::Charge;
 use crate::base::disk::reason;
 use crate::base::job::{Job, Progress, Received, Sleep, Urgency, Wait, Wake, receive};
 use crate::keyspace::SnapshotPiece;
@@ -163,18 +163,8 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A snapshot that goes to `sink`, and the job that writes it.
+    /// A snapshot that goes to `sink`, and the job that writes it. `charge` accounts for its buffers.
     pub fn new(
-        sink: Box<dyn PieceSink>,
-        options: SnapshotOptions,
-        wake: Wake,
-        sleep: Sleep,
-    ) -> (Snapshot, Box<dyn Job>) {
-        Snapshot::with_charge(sink, Ledger::default().charge(Account::Snapshots, 0), options, wake, sleep)
-    }
-
-    /// As `new`. `buffers` is the charge for the sink's memory.
-    pub fn with_charge(
         sink: Box<dyn PieceSink>,
         mut buffers: Charge,
         options: SnapshotOptions,

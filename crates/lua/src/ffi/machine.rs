@@ -11,7 +11,7 @@ use crate::base::texts::Texts;
 
 /// A stackful coroutine (see the module documentation). Inputs and outputs may cross threads; all other values stay on
 /// the coroutine's stack.
-pub struct Machine<In: Send, Out: Send> {
+pub(crate) struct Machine<In: Send, Out: Send> {
     coroutine: Coroutine<In, Out, ()>,
     /// The machine's `REST` pointer, saved while it is suspended.
     rest: Option<Rest>,
@@ -27,7 +27,7 @@ pub struct Exchange {
 }
 
 /// The services available to code anywhere inside a machine.
-pub trait Outside {
+pub(crate) trait Outside {
     /// Suspends the running machine. Returns whether it must terminate.
     fn rest(&self) -> bool;
 
@@ -95,7 +95,7 @@ pub(crate) fn note_growth() {
 ///
 /// # Errors
 /// See `Outside::call`.
-pub fn call(table: usize, exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>> {
+pub(crate) fn call(table: usize, exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>> {
     let Some(outside) = REST.get() else { return Err(exchange) };
     // SAFETY: as in `stand_still`.
     unsafe { outside.as_ref().call(table, exchange) }
@@ -113,7 +113,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
     ///
     /// # Errors
     /// If the stack cannot be allocated.
-    pub fn new(
+    pub(crate) fn new(
         stack_bytes: usize,
         body: impl FnOnce(&Yielder<In, Out>, In) + Send + 'static,
     ) -> std::io::Result<Machine<In, Out>> {
@@ -122,12 +122,12 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
     }
 
     /// Whether the coroutine has finished.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.coroutine.done()
     }
 
     /// Runs until the machine yields a value, or finishes (None).
-    pub fn resume(&mut self, input: In) -> Option<Out> {
+    pub(crate) fn resume(&mut self, input: In) -> Option<Out> {
         if self.is_done() {
             return None;
         }

@@ -20,7 +20,7 @@ use crate::state::{
 use super::{acl_roles, help};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[ACL];
+pub(crate) const COMMANDS: &[Command] = &[ACL];
 
 /// The default and maximum password size of ACL GENPASS, in bits.
 const GENPASS_BITS: i64 = 256;

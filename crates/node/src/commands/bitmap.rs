@@ -14,12 +14,13 @@ use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::headroom::Headroom;
 use crate::storage::{EntryRef, Shared, Type};
+use crate::types::bit_operation::{self, Operation};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
 use crate::types::string_edit::change_ranges;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] =
+pub(crate) const COMMANDS: &[Command] =
     &[BITCONVERT, BITCOUNT, BITFIELD, BITFIELD_RO, BITOP, BITPOS, BITRANGEINTARRAY, BITROAROP, GETBIT, SETBIT];
 
 /// The most offsets in a reply of BITRANGEINTARRAY, which can be a hundred times as long as the string.
@@ -488,16 +489,16 @@ fn bitpos(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     let name = cx.argv[1].to_ascii_uppercase();
-    let operation = bitmap::Operation::parse(&name).ok_or(CommandError::Syntax)?;
+    let operation = Operation::parse(&name).ok_or(CommandError::Syntax)?;
     let sources = &cx.argv[3..];
-    if operation == bitmap::Operation::Not && sources.len() != 1 {
+    if operation == Operation::Not && sources.len() != 1 {
         return Err(CommandError::err("BITOP NOT must be called with a single source key."));
     }
     if operation.needs_two() && sources.len() < 2 {
         let name = String::from_utf8_lossy(&name).into_owned();
         return Err(CommandError::err(format!("BITOP {name} must be called with at least two source keys.")));
     }
-    let is_newer_operation = operation.needs_two() || operation == bitmap::Operation::One;
+    let is_newer_operation = operation.needs_two() || operation == Operation::One;
     if is_newer_operation {
         cx.check_replicas(Feature::BitOperations, "This operation of BITOP")?;
     }
@@ -510,7 +511,7 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
     }
     check_growth(cx, len)?;
     let strings: SmallVec<_, 4> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
-    let result = Shared::new(crate::types::bit_operation::combine_bits(operation, &strings));
+    let result = Shared::new(bit_operation::combine(operation, &strings));
     drop(strings);
     if is_newer_operation {
         cx.propagation.note_feature(Feature::BitOperations);

@@ -31,7 +31,7 @@ use super::subkey_expiry::{FIELD_EXPIRY, MEMBER_EXPIRY};
 use super::vectors::VECTOR_SETS;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
+pub(crate) const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
 
 const DUMP: Command = Command {
     info: CommandInfo {

@@ -47,11 +47,11 @@ pub(super) fn reply_double(reply: &mut Reply<'_>, number: f64) {
 /// The options of HSCAN, SSCAN and ZSCAN.
 pub(super) struct ScanOptions<'a> {
     /// About how many elements are wanted.
-    pub count: usize,
+    pub(crate) count: usize,
     /// The glob pattern of the MATCH option.
-    pub pattern: Option<&'a [u8]>,
+    pub(crate) pattern: Option<&'a [u8]>,
     /// Whether only the fields or members are returned (HSCAN NOVALUES, ZSCAN NOSCORES).
-    pub names_only: bool,
+    pub(crate) names_only: bool,
 }
 
 /// Parses the cursor of a scan.
@@ -175,15 +175,15 @@ impl<F> Show for F where F: Fn(EntryRef<'_>, &mut dyn FnMut(usize) -> Option<usi
 /// A random sample of a collection's elements.
 pub(super) struct RandomChoice {
     /// The generator that picks the elements.
-    pub rng: Rng,
+    pub(crate) rng: Rng,
     /// The requested number of elements.
-    pub count: RandomCount,
+    pub(crate) count: RandomCount,
     /// The size of the collection; at least one.
-    pub size: usize,
+    pub(crate) size: usize,
     /// Whether each element is followed by its value or score.
-    pub pairs: bool,
+    pub(crate) pairs: bool,
     /// Disposes of the copy from which a long reply is written.
-    pub bin: Bin,
+    pub(crate) bin: Bin,
 }
 
 impl RandomChoice {

@@ -20,7 +20,7 @@ use crate::types::lookup::Lookup;
 use crate::types::zset::{Direction, ZsetRef, compare};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     GEOADD,
     GEOPOS,
     GEODIST,

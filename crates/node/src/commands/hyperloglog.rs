@@ -12,7 +12,7 @@ use crate::types::hyperloglog::{self as hll, Invalid, Layout};
 use crate::types::{bitmap, hyperloglog, string};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[PFADD, PFCOUNT, PFDEBUG, PFMERGE, PFSELFTEST];
+pub(crate) const COMMANDS: &[Command] = &[PFADD, PFCOUNT, PFDEBUG, PFMERGE, PFSELFTEST];
 
 const PFADD: Command = Command {
     info: CommandInfo {

@@ -12,7 +12,7 @@ use crate::spec::*;
 use crate::state::proxy::{Condition, Guard, PROTOCOL_VERSION, handlers};
 use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, permission};
 
-pub const COMMANDS: &[Command] = &[Command {
+pub(crate) const COMMANDS: &[Command] = &[Command {
     info: CommandInfo {
         name: "_proxy",
         arity: Arity::AtLeast(2),

@@ -15,7 +15,7 @@ use crate::state::{ClientFlags, ClientId, Clients, Command, CommandResult, Handl
 use super::help;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] =
+pub(crate) const COMMANDS: &[Command] =
     &[PSUBSCRIBE, PUBLISH, PUBSUB, PUNSUBSCRIBE, SPUBLISH, SSUBSCRIBE, SUBSCRIBE, SUNSUBSCRIBE, UNSUBSCRIBE];
 
 const PSUBSCRIBE: Command = Command {

@@ -20,7 +20,7 @@ use crate::spec::*;
 use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, config_rewrite, context};
 
 /// All commands of the family.
-pub const COMMANDS: &[Command] = &[FAILOVER, PSYNC, REPLCONF, REPLICAOF, ROLE, SLAVEOF, SYNC];
+pub(crate) const COMMANDS: &[Command] = &[FAILOVER, PSYNC, REPLCONF, REPLICAOF, ROLE, SLAVEOF, SYNC];
 
 /// Longest address that a replica may announce.
 const ADDRESS_MAX: usize = 255;

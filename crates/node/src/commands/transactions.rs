@@ -12,7 +12,7 @@ use crate::state::{
 };
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[DISCARD, EXEC, MULTI, UNWATCH, WATCH];
+pub(crate) const COMMANDS: &[Command] = &[DISCARD, EXEC, MULTI, UNWATCH, WATCH];
 
 fn client_index(cx: &mut ServerContext<'_>) -> Option<ClientIndex> {
     cx.server.clients.index_of(cx.client)

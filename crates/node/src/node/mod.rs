@@ -293,12 +293,8 @@ impl Node {
     }
 
     /// Completes the command phase of a turn: resumes unblocked clients, deletes expired keys and enforces limits.
-    pub fn end_turn(&mut self) {
-        self.end_turn_timed(&mut |_| {});
-    }
-
-    /// As `end_turn`. After each phase that had work, calls `ended` with the phase's name in `INFO stalls`.
-    fn end_turn_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
+    /// After each phase that had work, calls `ended` with the phase's name in `INFO stalls`.
+    pub fn end_turn(&mut self, ended: &mut impl FnMut(&'static str)) {
         if self.server.shutdown.is_over {
             return;
         }
@@ -430,7 +426,7 @@ impl Node {
         self.propagate_timed(&mut |_| {});
     }
 
-    /// Like `write_append_only_file`, and reports phases as `end_turn_timed` does.
+    /// Like `write_append_only_file`, and reports phases as `end_turn` does.
     fn propagate_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
         if !self.is_script_parked() && !self.server.shutdown.is_over {
             commit::write_turn(&mut self.server);

@@ -48,12 +48,8 @@ enum Step {
 
 impl Turn {
     /// Runs the turn until the caller has something to do, such as writing to sockets. None at the end of the turn.
-    pub fn next(&mut self, node: &mut Node) -> Option<TurnStep> {
-        self.next_timed(node, &mut |_| {})
-    }
-
-    /// As `next`. Calls `ended` for each phase that ends in the middle of a step.
-    pub fn next_timed(&mut self, node: &mut Node, ended: &mut impl FnMut(&'static str)) -> Option<TurnStep> {
+    /// Calls `ended` for each phase that ends in the middle of a step.
+    pub fn next(&mut self, node: &mut Node, ended: &mut impl FnMut(&'static str)) -> Option<TurnStep> {
         let task;
         (task, self.0) = match self.0 {
             Step::Execute => {
@@ -64,7 +60,7 @@ impl Turn {
                 (TurnStep::Ended("command"), Step::Background)
             }
             Step::Background => {
-                node.end_turn_timed(ended);
+                node.end_turn(ended);
                 (TurnStep::Ended(OTHER), Step::Cron)
             }
             Step::Cron => {

@@ -37,7 +37,7 @@ impl Cluster {
 
     /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved. The
     /// caller must have checked `is_up_to_date`, as for `renew_claim` and `take_slots_back`.
-    pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
+    pub(crate) fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
         for slot in slots.iter() {
             self.nodes.assign(slot, Some(MYSELF));

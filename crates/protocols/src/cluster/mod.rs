@@ -267,7 +267,7 @@ pub struct Cluster {
     /// Has this process learned its own address from another node's connection?
     knows_own_ip: bool,
     /// The number of links closed for exceeding the send buffer limit.
-    pub links_over_limit: u64,
+    pub(crate) links_over_limit: u64,
     /// Messages of this kind are dropped, for tests.
     pub dropped_kind: Option<Kind>,
     /// Whether dropping a message also closes the link on which it arrived.

@@ -34,18 +34,18 @@ impl NodeId {
     }
 
     /// Wraps the raw ID field of a packet, which may be invalid (see `is_valid`).
-    pub fn from_wire(bytes: [u8; ID_BYTES]) -> NodeId {
+    pub(crate) fn from_wire(bytes: [u8; ID_BYTES]) -> NodeId {
         NodeId(bytes)
     }
 
     /// Whether the ID consists of digits and lower-case letters. Generated IDs are hexadecimal, but Redis accepts all
     /// lower-case letters.
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.0.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'))
     }
 
     /// Whether this is the missing ID, `ZERO`.
-    pub fn is_zero(&self) -> bool {
+    pub(crate) fn is_zero(&self) -> bool {
         *self == NodeId::ZERO
     }
 
@@ -80,25 +80,25 @@ impl NodeFlags {
     /// A master.
     pub const MASTER: NodeFlags = NodeFlags(1);
     /// A replica.
-    pub const REPLICA: NodeFlags = NodeFlags(2);
+    pub(crate) const REPLICA: NodeFlags = NodeFlags(2);
     /// The node does not answer this node's pings; shown as `fail?`.
     pub(crate) const PFAIL: NodeFlags = NodeFlags(4);
     /// A majority of the masters considers the node failed; shown as `fail`.
     pub const FAIL: NodeFlags = NodeFlags(8);
     /// This node itself.
-    pub const MYSELF: NodeFlags = NodeFlags(16);
+    pub(crate) const MYSELF: NodeFlags = NodeFlags(16);
     /// The node's ID is not known yet.
     pub const HANDSHAKE: NodeFlags = NodeFlags(32);
     /// The node's address is not known.
     pub const NOADDR: NodeFlags = NodeFlags(64);
     /// The peer is sent MEET, so that it adds this node to its cluster.
-    pub const MEET: NodeFlags = NodeFlags(128);
+    pub(crate) const MEET: NodeFlags = NodeFlags(128);
     /// A master that has had replicas or has joined a cluster with some, and receives a spare one if it has none.
     pub(crate) const MIGRATE_TO: NodeFlags = NodeFlags(256);
     /// The node never starts an automatic failover.
     pub(crate) const NOFAILOVER: NodeFlags = NodeFlags(512);
     /// The node understands ping extensions.
-    pub const EXTENSIONS: NodeFlags = NodeFlags(1024);
+    pub(crate) const EXTENSIONS: NodeFlags = NodeFlags(1024);
     /// The node accepts Pub/Sub messages with the light header.
     pub(crate) const LIGHT_PUBLISH: NodeFlags = NodeFlags(2048);
     /// The node accepts module messages with the light header.
@@ -117,13 +117,13 @@ impl NodeFlags {
 
     /// The flags that are not in `other`.
     #[must_use]
-    pub const fn without(self, other: NodeFlags) -> NodeFlags {
+    pub(crate) const fn without(self, other: NodeFlags) -> NodeFlags {
         NodeFlags(self.0 & !other.0)
     }
 
     /// The flags that are in both.
     #[must_use]
-    pub const fn of(self, other: NodeFlags) -> NodeFlags {
+    pub(crate) const fn of(self, other: NodeFlags) -> NodeFlags {
         NodeFlags(self.0 & other.0)
     }
 
@@ -159,10 +159,10 @@ pub struct Address {
 /// The address that a node announces to clients, where it differs from `Address`. Empty and 0 mean unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientAddress {
-    pub ipv4: String,
-    pub ipv6: String,
-    pub port: u16,
-    pub tls_port: u16,
+    pub(crate) ipv4: String,
+    pub(crate) ipv6: String,
+    pub(crate) port: u16,
+    pub(crate) tls_port: u16,
     pub availability_zone: String,
 }
 
@@ -193,49 +193,49 @@ pub struct Node {
     pub address: Address,
     pub client_address: ClientAddress,
     pub hostname: String,
-    pub human_name: String,
+    pub(crate) human_name: String,
     pub repl_offset: u64,
-    pub created: MonoTime,
+    pub(crate) created: MonoTime,
     /// When the outstanding ping was sent.
-    pub ping_sent: Option<Now>,
-    pub pong_received: Option<Now>,
+    pub(crate) ping_sent: Option<Now>,
+    pub(crate) pong_received: Option<Now>,
     /// When the last ping that the node has answered was sent.
     pub(super) answered_ping_at: MonoTime,
     /// When the node last sent anything.
-    pub data_received: MonoTime,
+    pub(crate) data_received: MonoTime,
     /// When the node last answered another node, according to gossip.
-    pub answered_others: MonoTime,
+    pub(crate) answered_others: MonoTime,
     /// When the flag `FAIL` was set.
-    pub failed_at: MonoTime,
+    pub(crate) failed_at: MonoTime,
     /// Masters that report the node as failing, each with the time of its last report.
-    pub failure_reports: BTreeMap<NodeKey, MonoTime>,
+    pub(crate) failure_reports: BTreeMap<NodeKey, MonoTime>,
     /// The number of the outbound link to the node.
-    pub link: Option<u64>,
+    pub(crate) link: Option<u64>,
     /// The number of a pending connection to the node's hostname. It becomes `link` if it opens before the connection
     /// to the node's IP address.
     pub(super) link_by_name: Option<u64>,
     /// The number of the inbound link from the node.
     pub inbound: Option<u64>,
     /// The earliest time of the next connection attempt.
-    pub connect_after: MonoTime,
+    pub(crate) connect_after: MonoTime,
     /// Whether this server has had a link to the node since it started.
-    pub was_linked: bool,
+    pub(crate) was_linked: bool,
     /// The number of consecutive connection attempts that were refused since the last link to the node.
-    pub refusals: u32,
+    pub(crate) refusals: u32,
     /// The number of consecutive connection attempts that failed to reach the node.
-    pub misses: u32,
+    pub(crate) misses: u32,
     /// The earliest time of the next DNS lookup of the node's hostname.
-    pub look_up_after: MonoTime,
+    pub(crate) look_up_after: MonoTime,
     /// When the node itself last announced its address.
-    pub told_address_at: Option<MonoTime>,
+    pub(crate) told_address_at: Option<MonoTime>,
     /// Whether the node's address has changed since it last answered this server.
-    pub has_moved: bool,
+    pub(crate) has_moved: bool,
     /// When the node first answered at a new address.
-    pub moved_at: Option<MonoTime>,
+    pub(crate) moved_at: Option<MonoTime>,
     /// Did the node's process exit or restart since the node last answered?
-    pub is_refusing: bool,
+    pub(crate) is_refusing: bool,
     /// Since when this master has had no working replica.
-    pub orphaned_since: Option<MonoTime>,
+    pub(crate) orphaned_since: Option<MonoTime>,
     /// The secret that a Redis 8 node last announced.
     pub secret: Option<NodeId>,
     pub(super) process: Process,
@@ -250,7 +250,7 @@ pub struct Node {
 
 /// The extensions that a node understands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub(crate) enum Dialect {
     /// No extensions.
     Plain,
     /// The extensions of Redis 7.
@@ -367,7 +367,7 @@ impl Node {
     }
 
     /// Which extensions are sent to the node.
-    pub fn dialect(&self) -> Dialect {
+    pub(crate) fn dialect(&self) -> Dialect {
         if !self.flags.has(NodeFlags::EXTENSIONS) {
             Dialect::Plain
         } else if self.speaks_valkey() {
@@ -380,7 +380,7 @@ impl Node {
     }
 
     /// The node's name in logs: its id, and its human-readable name in parentheses.
-    pub fn shown(&self) -> String {
+    pub(crate) fn shown(&self) -> String {
         format!("{} ({})", self.id, self.human_name)
     }
 
@@ -428,7 +428,7 @@ impl Nodes {
     }
 
     /// The node with this key, to be changed. Its id, slots and slot count are changed by `rename` and `assign` only.
-    pub fn get_mut(&mut self, key: NodeKey) -> Option<&mut Node> {
+    pub(crate) fn get_mut(&mut self, key: NodeKey) -> Option<&mut Node> {
         self.by_key.get_mut(&key)
     }
 
@@ -448,18 +448,13 @@ impl Nodes {
     }
 
     /// The keys of all nodes but this one.
-    pub fn other_keys(&self) -> Vec<NodeKey> {
+    pub(crate) fn other_keys(&self) -> Vec<NodeKey> {
         self.by_key.keys().copied().filter(|key| *key != MYSELF).collect()
     }
 
     /// The number of known nodes, including this one.
     pub fn len(&self) -> usize {
         self.by_key.len()
-    }
-
-    /// Always false: this node is always known.
-    pub fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
     }
 
     /// Adds a node. Its id must be new.
@@ -473,7 +468,7 @@ impl Nodes {
     }
 
     /// Replaces a node's placeholder ID with its real ID after the handshake. No other node may have that ID.
-    pub fn rename(&mut self, key: NodeKey, id: NodeId) {
+    pub(crate) fn rename(&mut self, key: NodeKey, id: NodeId) {
         let Some(node) = self.by_key.get_mut(&key) else { return };
         self.by_id.remove(&node.id);
         node.id = id;
@@ -505,7 +500,7 @@ impl Nodes {
     }
 
     /// Assigns a slot to a node, or unassigns it.
-    pub fn assign(&mut self, slot: Slot, to: Option<NodeKey>) {
+    pub(crate) fn assign(&mut self, slot: Slot, to: Option<NodeKey>) {
         let before = std::mem::replace(&mut self.owners[slot.index()], to);
         if before == to {
             return;
@@ -567,13 +562,13 @@ impl Nodes {
     }
 
     /// The number of voting masters that form a majority.
-    pub fn quorum(&self) -> usize {
+    pub(crate) fn quorum(&self) -> usize {
         self.voter_count() / 2 + 1
     }
 
     /// Panics if the table of slot owners disagrees with the nodes' slot sets, or a node ID maps to the wrong
     /// `NodeKey`.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let mut claimed = 0;
         for (key, node) in self.iter().filter(|(_, node)| node.slot_count > 0) {
             for slot in node.slots.iter() {

@@ -27,9 +27,9 @@ use crate::base::time::{MonoTime, Now};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptNodesConf {
     /// The line number, from 1; 0 if the error concerns no single line.
-    pub line: usize,
+    pub(crate) line: usize,
     /// A description of the problem.
-    pub why: &'static str,
+    pub(crate) why: &'static str,
 }
 
 impl fmt::Display for CorruptNodesConf {

@@ -53,13 +53,9 @@ impl Cluster {
     /// Begins a failover to this master's best replica, since this node is shutting down. `shutdown_failover_step` asks
     /// the replica after the initial wait. Returns `is_handing_over`; no failover begins without slots, a reachable
     /// majority and an eligible replica.
-    pub fn hand_over(&mut self, now: Now) -> bool {
-        self.hand_over_keeping(now, Durability::None)
-    }
-
-    /// Like `hand_over`, but skips replicas that report a persistence level below `durability`. A replica that reports
-    /// no level remains eligible.
-    pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
+    ///
+    /// A replica that reports a persistence level below `durability` is not eligible. One that reports none is.
+    pub fn hand_over(&mut self, now: Now, durability: Durability) -> bool {
         self.now = now;
         let is_weaker = |status: Status| status.is_from_russet() && status.flags.durability() < durability;
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));

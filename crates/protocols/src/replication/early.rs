@@ -49,7 +49,7 @@ impl Early {
     }
 
     /// Are no bytes buffered and no replies outstanding?
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0 && self.lines_left == 0
     }
 
@@ -70,7 +70,7 @@ impl Early {
     ///
     /// # Errors
     /// If the master refuses either request, or a reply is too long.
-    pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), Garbled> {
+    pub(crate) fn push(&mut self, mut bytes: &[u8]) -> Result<(), Garbled> {
         while self.lines_left > 0 {
             let Some(end) = memchr::memchr(b'\n', bytes) else {
                 self.line.extend_from_slice(bytes);
@@ -113,7 +113,7 @@ impl Early {
     }
 
     /// Resets the buffer at the end of a sync.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Early { peak: self.peak, ..Early::default() };
     }
 }

@@ -299,7 +299,7 @@ impl FeatureSet {
     }
 
     #[must_use]
-    pub const fn with(self, feature: Feature) -> FeatureSet {
+    pub(crate) const fn with(self, feature: Feature) -> FeatureSet {
         FeatureSet(self.0 | (1 << feature as u32))
     }
 
@@ -308,7 +308,7 @@ impl FeatureSet {
     }
 
     #[must_use]
-    pub fn union(self, other: FeatureSet) -> FeatureSet {
+    pub(crate) fn union(self, other: FeatureSet) -> FeatureSet {
         FeatureSet(self.0 | other.0)
     }
 

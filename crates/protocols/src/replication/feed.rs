@@ -58,7 +58,7 @@ impl Feed {
     }
 
     /// Is the queue below its limit?
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.memory_bytes() < UNREAD_MAX
     }
 

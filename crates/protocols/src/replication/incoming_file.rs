@@ -80,7 +80,7 @@ impl IncomingFile {
     }
 
     /// Is the queue below its limit?
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.memory_bytes() < UNWRITTEN_MAX
     }
 
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_stalled_disk_pauses_the_link_until_it_recovers() {
         let disk = MemoryDisk::default();
-        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let file = disk.create("master.rdb".as_ref()).unwrap();
         let mut incoming = IncomingFile::new(file, "master.rdb".into());
         while incoming.has_room() {

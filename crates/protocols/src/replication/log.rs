@@ -233,7 +233,7 @@ impl Log {
     }
 
     /// Can a reader resume from this offset?
-    pub fn has(&self, ReplOffset(offset): ReplOffset) -> bool {
+    pub(crate) fn has(&self, ReplOffset(offset): ReplOffset) -> bool {
         (self.start..=self.end).contains(&offset)
     }
 
@@ -410,7 +410,7 @@ mod tests {
     #[test]
     fn any_offset_that_is_kept_can_be_read_from() {
         let stream: Vec<u8> = (0..400_000u32).map(|number| (number / 7) as u8).collect();
-        let (_queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (_queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let mut log = Log::at(ReplOffset(1000));
         for part in stream.chunks(7777) {
             log.append(part);
@@ -439,7 +439,7 @@ mod tests {
         let stream: Vec<u8> = (0..80_000_000u32).map(|number| (number / 1111) as u8).collect();
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());
-        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let mut log = Log::at(ReplOffset(5));
         for (number, part) in stream.chunks(50_000).enumerate() {
             log.append(part);
@@ -474,7 +474,7 @@ mod tests {
         let stream: Vec<u8> = (0..2_000_000u32).map(|number| (number / 11) as u8).collect();
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());
-        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let mut log = Log::at(ReplOffset(0));
         log.append(&stream);
         memory_disk.set_room(200_000);

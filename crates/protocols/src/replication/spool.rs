@@ -139,7 +139,7 @@ pub struct SpoolReader {
 
 impl SpoolReader {
     /// Is the next chunk being read from disk?
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.disk_buffer.is_asked()
     }
 }
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn readers_of_any_speed_get_the_same_bytes() {
         let disk = MemoryDisk::default();
-        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let (mut spool, mut sink) = Spool::new(Arc::new(disk.clone()), "spool".into(), queue, Delivery::Whole);
         let written: Vec<u8> = (0..40u32 << 20).map(|number| (number >> 10) as u8).collect();
         let (mut quick, mut slow) = (SpoolReader::default(), SpoolReader::default());

@@ -26,13 +26,8 @@ pub struct DiskQueue {
 pub struct DiskWorker(Receiver<Work>);
 
 impl DiskQueue {
-    /// Creates a queue and the job that executes it. `wake` wakes the node's event loop.
-    pub fn new(wake: Wake) -> (Arc<DiskQueue>, DiskWorker) {
-        DiskQueue::with_budget(wake, Arc::default())
-    }
-
-    /// Like `new`, within a budget that other files share.
-    pub fn with_budget(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
+    /// Creates a queue and the job that executes it. `wake` wakes the node's event loop. Other files share the budget.
+    pub fn new(wake: Wake, disk_budget: Arc<DiskBudget>) -> (Arc<DiskQueue>, DiskWorker) {
         let (sender, receiver) = channel();
         let budget = disk_budget.replication.clone();
         (Arc::new(DiskQueue { sender, wake, disk_budget, budget }), DiskWorker(receiver))
@@ -45,7 +40,7 @@ impl DiskQueue {
     }
 
     /// A callback with which queued work wakes the node.
-    pub fn wake(&self) -> Wake {
+    pub(crate) fn wake(&self) -> Wake {
         self.wake.clone()
     }
 }
@@ -78,7 +73,7 @@ pub struct ReadBack {
 
 impl ReadBack {
     /// Is a read in flight? The node is woken when it completes.
-    pub fn is_asked(&self) -> bool {
+    pub(crate) fn is_asked(&self) -> bool {
         self.asked.is_some()
     }
 
@@ -89,7 +84,12 @@ impl ReadBack {
 
     /// Queues `read`, which must return the bytes that start at `from`. The buffered bytes and the result of any read
     /// in flight are discarded. `has` collects the new result.
-    pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
+    pub(crate) fn ask(
+        &mut self,
+        from: u64,
+        queue: &DiskQueue,
+        read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static,
+    ) {
         let (sender, receiver) = channel();
         self.from = from;
         self.bytes = Vec::new();
@@ -112,7 +112,7 @@ impl ReadBack {
     ///
     /// # Errors
     /// Any disk error.
-    pub fn has(&mut self, offset: u64) -> io::Result<bool> {
+    pub(crate) fn has(&mut self, offset: u64) -> io::Result<bool> {
         if let Some(receiver) = &self.asked {
             match receiver.try_recv() {
                 Ok(read) => {
@@ -131,13 +131,13 @@ impl ReadBack {
     }
 
     /// The buffered bytes from `offset` on.
-    pub fn bytes(&self, offset: u64) -> &[u8] {
+    pub(crate) fn bytes(&self, offset: u64) -> &[u8] {
         let distance = offset.saturating_sub(self.from) as usize;
         self.bytes.get(distance..).unwrap_or_default()
     }
 
     /// Takes all bytes that were read.
-    pub fn take(&mut self) -> Vec<u8> {
+    pub(crate) fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.bytes)
     }
 }
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_read_completes_after_the_disk_worker_has_run() {
         let disk = MemoryDisk::default();
-        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
+        let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}), Arc::default());
         let file = TempFile::new(Arc::new(disk.clone()), "temp".into());
         let mut back = ReadBack::default();
         let (written, read) = (file.clone(), file.clone());

@@ -21,15 +21,15 @@ pub struct Hello {
     /// Where the sentinel listens.
     pub sentinel: Address,
     /// The sending sentinel's ID.
-    pub id: String,
+    pub(crate) id: String,
     /// The highest epoch that the sender knows of.
-    pub current_epoch: u64,
+    pub(crate) current_epoch: u64,
     /// The master's name.
     pub name: String,
     /// The master's address, as reported to clients.
-    pub master: Address,
+    pub(crate) master: Address,
     /// The configuration epoch of the failover that promoted this master.
-    pub config_epoch: u64,
+    pub(crate) config_epoch: u64,
 }
 
 impl Hello {
@@ -51,7 +51,7 @@ impl Hello {
     }
 
     /// The message's text.
-    pub fn emit(&self) -> String {
+    pub(crate) fn emit(&self) -> String {
         let Hello { sentinel, id, current_epoch, name, master, config_epoch } = self;
         let ip = &sentinel.host;
         let port = sentinel.port;

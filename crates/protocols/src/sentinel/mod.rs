@@ -65,12 +65,12 @@ pub struct Address {
 
 impl Address {
     /// An address that is known to be valid.
-    pub fn new(host: &str, port: u16) -> Address {
+    pub(crate) fn new(host: &str, port: u16) -> Address {
         Address { host: host.to_owned(), port }
     }
 
     /// Parses an IP address or a plausible hostname, and a port above 0.
-    pub fn parse(host: &str, port: &str) -> Option<Address> {
+    pub(crate) fn parse(host: &str, port: &str) -> Option<Address> {
         let port = port.parse().ok().filter(|port| *port != 0)?;
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         let is_host =

@@ -8,15 +8,15 @@ use crate::config::Config;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The port that others reach this sentinel at.
-    pub port: u16,
-    pub requirepass: Vec<u8>,
-    pub announce_ip: String,
-    pub announce_port: u16,
+    pub(crate) port: u16,
+    pub(crate) requirepass: Vec<u8>,
+    pub(crate) announce_ip: String,
+    pub(crate) announce_port: u16,
     /// The user as which this sentinel authenticates to other sentinels.
-    pub sentinel_user: String,
-    pub sentinel_pass: Vec<u8>,
+    pub(crate) sentinel_user: String,
+    pub(crate) sentinel_pass: Vec<u8>,
     /// Can script paths be changed only in the configuration file?
-    pub deny_scripts_reconfig: bool,
+    pub(crate) deny_scripts_reconfig: bool,
 }
 
 impl Default for Settings {

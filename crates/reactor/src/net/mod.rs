@@ -282,7 +282,7 @@ impl MainLoop {
             false => unread_since,
         });
         let mut turn = Turn::default();
-        while let Some(step) = turn.next_timed(&mut self.node, &mut |name| phases.end(name)) {
+        while let Some(step) = turn.next(&mut self.node, &mut |name| phases.end(name)) {
             match step {
                 TurnStep::Write => {
                     self.write_pending();

@@ -92,15 +92,6 @@ impl<'a> TlsSettings<'a> {
         self
     }
 
-    /// The configuration for connections from clients and other servers.
-    ///
-    /// # Errors
-    /// A description of the problem, for the log.
-    pub fn server(&self) -> Result<Arc<ServerConfig>, String> {
-        let inbound = self.server_with(self.server_identity()?, self.config.tls_auth_clients)?;
-        Ok(inbound.config)
-    }
-
     /// The configuration for connections to other servers: masters, nodes of the cluster, and servers that a sentinel
     /// watches. One of the trusted authorities must have signed the other server's certificate.
     ///

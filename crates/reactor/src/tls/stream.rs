@@ -48,7 +48,7 @@ impl TlsStream {
     ///
     /// # Errors
     /// If rustls refuses this configuration.
-    pub fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> Result<TlsStream, rustls::Error> {
+    pub(crate) fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> Result<TlsStream, rustls::Error> {
         Ok(TlsStream::over(stream, ServerConnection::new(config)?.into()))
     }
 
@@ -101,7 +101,7 @@ impl TlsStream {
     }
 
     /// The certificate that the client presented.
-    pub fn certificate(&self) -> Option<&[u8]> {
+    pub(crate) fn certificate(&self) -> Option<&[u8]> {
         self.session.peer_certificates().and_then(|chain| chain.first()).map(|first| first.as_ref())
     }
 
@@ -111,7 +111,7 @@ impl TlsStream {
     }
 
     /// Whether the last write found the socket full.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 

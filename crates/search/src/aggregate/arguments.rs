@@ -18,16 +18,16 @@ const KEYWORD_BYTES_MAX: usize = 32;
 /// The arguments after the query text.
 #[derive(Default)]
 pub(crate) struct Arguments<'a> {
-    pub options: QueryOptions,
-    pub cursor: Option<CursorOptions>,
-    pub adds_scores: bool,
-    pub loads_all: bool,
+    pub(crate) options: QueryOptions,
+    pub(crate) cursor: Option<CursorOptions>,
+    pub(crate) adds_scores: bool,
+    pub(crate) loads_all: bool,
     /// Whether WITHCOUNT is given. The reply's total then counts all rows, even if a LIMIT needs fewer.
-    pub with_count: bool,
+    pub(crate) with_count: bool,
     /// Whether these are the arguments of FT.HYBRID, which also takes NOSORT and EXPLAINSCORE.
-    pub is_hybrid: bool,
-    pub explains_scores: bool,
-    pub clauses: Vec<Clause<'a>>,
+    pub(crate) is_hybrid: bool,
+    pub(crate) explains_scores: bool,
+    pub(crate) clauses: Vec<Clause<'a>>,
 }
 
 /// One pipeline step as written in the request, before its names are resolved.
@@ -53,22 +53,22 @@ pub(crate) enum Clause<'a> {
 #[derive(Default)]
 pub(crate) struct Arrangement<'a> {
     /// The properties of SORTBY, each paired with true if its order is descending.
-    pub keys: Option<Vec<(&'a [u8], bool)>>,
-    pub offset: usize,
-    pub count: Option<usize>,
+    pub(crate) keys: Option<Vec<(&'a [u8], bool)>>,
+    pub(crate) offset: usize,
+    pub(crate) count: Option<usize>,
 }
 
 /// A REDUCE clause.
 pub(crate) struct Reduction<'a> {
-    pub operation: Operation,
-    pub property: Option<&'a [u8]>,
+    pub(crate) operation: Operation,
+    pub(crate) property: Option<&'a [u8]>,
     /// The property that orders FIRST_VALUE, paired with true if the order is descending.
-    pub by: Option<(&'a [u8], bool)>,
+    pub(crate) by: Option<(&'a [u8], bool)>,
     /// The properties of COLLECT; None for `*`.
-    pub fields: Option<Vec<&'a [u8]>>,
+    pub(crate) fields: Option<Vec<&'a [u8]>>,
     /// The SORTBY of COLLECT.
-    pub order: Vec<(&'a [u8], bool)>,
-    pub name: Vec<u8>,
+    pub(crate) order: Vec<(&'a [u8], bool)>,
+    pub(crate) name: Vec<u8>,
 }
 
 /// The arguments that remain to be parsed.

@@ -18,17 +18,17 @@ const HEAP_NS: usize = 150;
 /// A step that keeps a range of the rows.
 pub(crate) struct Arrange {
     /// The sort keys, or None if the rows keep their order.
-    pub keys: Option<Vec<SortKey>>,
-    pub offset: usize,
-    pub count: usize,
+    pub(crate) keys: Option<Vec<SortKey>>,
+    pub(crate) offset: usize,
+    pub(crate) count: usize,
     /// Whether rows after the range must still be counted. If not, a shard stops at the end of the range.
-    pub counts_all: bool,
+    pub(crate) counts_all: bool,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct SortKey {
-    pub slot: usize,
-    pub is_descending: bool,
+    pub(crate) slot: usize,
+    pub(crate) is_descending: bool,
 }
 
 /// Keeps the rows that sort first, up to a capacity.

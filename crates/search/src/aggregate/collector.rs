@@ -55,9 +55,9 @@ struct Document<'a, 'b> {
 }
 
 impl Collector {
-    pub fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
         let needs_scores = request.plan.loads.iter().any(|load| matches!(load.source, Source::Score));
-        let matcher = Matcher::of(index, &request.query, &request.options, needs_scores)?;
+        let matcher = Matcher::new(index, &request.query, &request.options, needs_scores)?;
         let split = request.plan.split();
         let skipped = match request.plan.steps.get(split) {
             Some(Step::Arrange(arrange)) if arrange.keys.is_none() && shards == Shards::One => arrange.offset,
@@ -79,7 +79,7 @@ impl Collector {
     }
 
     /// Continues the aggregation on this shard for about `budget`, and returns the shard's result once it is complete.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &Index,
         scope: Scope<'_>,
@@ -111,11 +111,6 @@ impl Collector {
                 chunks: std::mem::take(&mut sink.records).into_chunks(),
             }),
         })
-    }
-
-    /// The estimated memory of the rows and groups collected so far.
-    pub fn memory_bytes(&self) -> usize {
-        self.sink.sorter.memory_bytes() + self.sink.grouper.memory_bytes() + self.sink.records.memory_bytes()
     }
 }
 

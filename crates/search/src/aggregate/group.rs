@@ -18,10 +18,10 @@ const GROUP_NS: usize = 80;
 /// A GROUPBY step. Its rows hold the identifier, the properties, the reducers' results, and slots for later steps.
 pub(crate) struct Group {
     /// The slots of the properties in the input rows.
-    pub keys: Vec<usize>,
-    pub reducers: Vec<Reducer>,
+    pub(crate) keys: Vec<usize>,
+    pub(crate) reducers: Vec<Reducer>,
     /// The number of slots of the output rows.
-    pub width: usize,
+    pub(crate) width: usize,
 }
 
 /// The groups of one step.

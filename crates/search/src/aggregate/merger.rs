@@ -55,7 +55,7 @@ struct Stage {
 }
 
 impl Merger {
-    pub fn new(request: Rc<Request>, partials: Vec<Partial>) -> Result<Merger, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, partials: Vec<Partial>) -> Result<Merger, CommandError> {
         let plan = &request.plan;
         let split = request.plan.split();
         let seen_by_shards = partials.iter().map(|partial| partial.seen as usize).fold(0, usize::saturating_add);
@@ -83,7 +83,7 @@ impl Merger {
     }
 
     /// Continues the pipeline for about `budget`. Once this returns `Done`, writing the reply cannot fail.
-    pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         let request = &*self.request;
         let pipeline = &mut self.pipeline;
         let plan = &request.plan;

@@ -35,13 +35,13 @@ pub use records::Partial;
 /// values of a TOLIST.
 pub(crate) const ROWS_MAX: usize = 1_000_000;
 /// The maximum number of bytes that a result, a sort or a GROUPBY may hold.
-pub const BYTES_MAX: usize = 256 << 20;
+pub(crate) const BYTES_MAX: usize = 256 << 20;
 /// The maximum number of bytes of one row.
 pub(crate) const ROW_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of bytes that functions, comparisons and grouping may read or produce for one row.
 pub(crate) const ROW_WORK_MAX: usize = 16 << 20;
 /// The maximum number of steps of a pipeline. The next constant is the maximum number of GROUPBY steps among them.
-pub const STEPS_MAX: usize = 256;
+pub(crate) const STEPS_MAX: usize = 256;
 pub(crate) const GROUPINGS_MAX: usize = 16;
 /// The maximum number of properties of a row, and the maximum number of arguments of a step.
 pub(crate) const PROPERTIES_MAX: usize = 1024;
@@ -64,14 +64,14 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CursorOptions {
     /// The number of rows in a page.
-    pub count: usize,
+    pub(crate) count: usize,
     /// The idle time after which the cursor may be deleted.
     pub max_idle_ms: u64,
 }
 
 impl Request {
     /// Parses the arguments of FT.AGGREGATE. `argv` starts with the query text.
-    pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
+    pub(crate) fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
         let Some(text) = argv.first() else { return Err(error("No query string provided")) };
         let arguments = Arguments::default().parse(argv)?;
         let query = Query::parse(text, schema, &arguments.options)?;
@@ -80,12 +80,12 @@ impl Request {
     }
 
     /// The argument of TIMEOUT.
-    pub fn timeout_ms(&self) -> Option<u64> {
+    pub(crate) fn timeout_ms(&self) -> Option<u64> {
         self.options.timeout_ms
     }
 
     /// The arguments of WITHCURSOR.
-    pub fn cursor(&self) -> Option<CursorOptions> {
+    pub(crate) fn cursor(&self) -> Option<CursorOptions> {
         self.cursor
     }
 

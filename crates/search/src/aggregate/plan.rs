@@ -23,16 +23,16 @@ pub(super) const SORTED_ROWS_DEFAULT: usize = 10;
 const ARRAY_DIALECT: u8 = 3;
 
 pub(crate) struct Plan {
-    pub loads: Vec<Load>,
+    pub(crate) loads: Vec<Load>,
     /// The number of slots of a document's row.
-    pub width: usize,
-    pub steps: Vec<Step>,
+    pub(crate) width: usize,
+    pub(crate) steps: Vec<Step>,
     /// The properties of the result, in the order of the reply.
-    pub columns: Vec<Column>,
+    pub(crate) columns: Vec<Column>,
     /// For `LOAD *`: the slot in the result row that lists the names and values of all fields.
-    pub all_fields: Option<usize>,
+    pub(crate) all_fields: Option<usize>,
     /// The step whose number of input rows is the reply's total. If None, the total is the number of result rows.
-    pub counted_step: Option<usize>,
+    pub(crate) counted_step: Option<usize>,
 }
 
 pub(crate) enum Step {
@@ -43,16 +43,16 @@ pub(crate) enum Step {
 }
 
 pub(crate) struct Column {
-    pub name: Vec<u8>,
-    pub slot: usize,
+    pub(crate) name: Vec<u8>,
+    pub(crate) slot: usize,
 }
 
 /// A slot that is filled from the document.
 pub(crate) struct Load {
-    pub slot: usize,
-    pub source: Source,
+    pub(crate) slot: usize,
+    pub(crate) source: Source,
     /// Whether a step reads the slot. Other slots are filled only for rows that pass the shard's steps.
-    pub is_read: bool,
+    pub(crate) is_read: bool,
 }
 
 pub(crate) enum Source {

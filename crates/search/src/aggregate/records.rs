@@ -49,7 +49,7 @@ impl Partial {
     }
 
     /// The size of the rows or groups.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.chunks.iter().map(|chunk| chunk.0.len()).sum()
     }
 }

@@ -46,15 +46,15 @@ pub(crate) enum Operation {
 }
 
 pub(crate) struct Reducer {
-    pub operation: Operation,
+    pub(crate) operation: Operation,
     /// The row slot of the property that is reduced.
-    pub slot: usize,
+    pub(crate) slot: usize,
     /// The order of FIRST_VALUE. If None, the first row that arrives is chosen.
-    pub by: Option<SortKey>,
+    pub(crate) by: Option<SortKey>,
     /// The names and slots of the properties that COLLECT keeps.
-    pub fields: Vec<(Value, usize)>,
+    pub(crate) fields: Vec<(Value, usize)>,
     /// The order of COLLECT.
-    pub order: Vec<SortKey>,
+    pub(crate) order: Vec<SortKey>,
 }
 
 /// The state of one reducer for one group.

@@ -24,12 +24,12 @@ pub(crate) struct Dictionary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C, packed(2))]
 pub(crate) struct Posting {
-    pub doc: DocId,
+    pub(crate) doc: DocId,
     /// A bitmask of the TEXT fields that contain the term.
-    pub fields: u8,
+    pub(crate) fields: u8,
     /// The weighted number of occurrences. It saturates at 255; the exact number can then be computed from the
     /// document's record of words (see `full_text`).
-    pub frequency: u8,
+    pub(crate) frequency: u8,
 }
 
 /// The postings of a term, in the order of documents. Most terms are rare, and need no allocation.

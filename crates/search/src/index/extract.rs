@@ -32,25 +32,25 @@ pub(crate) struct Extractor {
 #[derive(Default)]
 pub(crate) struct Content<'a> {
     /// The values of each field, indexed by field ID.
-    pub fields: Vec<Values<'a>>,
-    pub score: Option<f64>,
+    pub(crate) fields: Vec<Values<'a>>,
+    pub(crate) score: Option<f64>,
     /// The value of LANGUAGE_FIELD, if it names a language.
-    pub language: Option<Language>,
-    pub payload: Option<Text<'a>>,
-    pub expire_at: Option<i64>,
-    pub field_expiries: Vec<(FieldId, i64)>,
+    pub(crate) language: Option<Language>,
+    pub(crate) payload: Option<Text<'a>>,
+    pub(crate) expire_at: Option<i64>,
+    pub(crate) field_expiries: Vec<(FieldId, i64)>,
 }
 
 /// The values of one field.
 #[derive(Default)]
 pub(crate) struct Values<'a> {
     /// Whether the document has the field. A JSON null or empty array is present, but has no values.
-    pub is_present: bool,
+    pub(crate) is_present: bool,
     /// The values of a TEXT, TAG or GEO field.
-    pub texts: SmallVec<Text<'a>, 1>,
+    pub(crate) texts: SmallVec<Text<'a>, 1>,
     /// The values of a NUMERIC or GEO field.
-    pub numbers: SmallVec<f64, 1>,
-    pub vectors: Vec<Vec<f32>>,
+    pub(crate) numbers: SmallVec<f64, 1>,
+    pub(crate) vectors: Vec<Vec<f32>>,
 }
 
 impl Extractor {

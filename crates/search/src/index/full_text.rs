@@ -55,19 +55,19 @@ pub(crate) struct TextIndex {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TextField {
     /// The bit in `Posting::fields`. The eighth TEXT field and all later ones share the last bit.
-    pub bit: u8,
+    pub(crate) bit: u8,
     /// The frequency that one occurrence adds to its word.
-    pub word_frequency: u32,
+    pub(crate) word_frequency: u32,
     /// The frequency that one occurrence adds to its stem; zero with NOSTEM.
-    pub stem_frequency: u32,
+    pub(crate) stem_frequency: u32,
 }
 
 /// The size of a document's text, in weighted occurrences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Length {
-    pub total: u32,
+    pub(crate) total: u32,
     /// The frequency of the most frequent term.
-    pub frequency_max: u32,
+    pub(crate) frequency_max: u32,
 }
 
 /// The occurrences of one term in a document.

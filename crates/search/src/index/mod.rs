@@ -67,7 +67,7 @@ pub struct Index {
 
 /// The value by which a document is sorted.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum SortValue<'a> {
+pub(crate) enum SortValue<'a> {
     Number(f64),
     Text(&'a [u8]),
 }
@@ -217,7 +217,7 @@ impl Index {
     }
 
     /// Is the key indexed?
-    pub fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.documents.keys.find(key).is_some()
     }
 

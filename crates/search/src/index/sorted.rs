@@ -34,8 +34,8 @@ pub(crate) struct Runs<'a, T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
 pub(crate) struct KeyedId {
-    pub key: u64,
-    pub id: u32,
+    pub(crate) key: u64,
+    pub(crate) id: u32,
 }
 
 impl<T> Default for SortedList<T> {

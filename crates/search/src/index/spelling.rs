@@ -31,7 +31,7 @@ pub(crate) struct Request {
     included: Vec<WordSet>,
     /// The excluded dictionaries. Only the coordinator applies them.
     excluded: Vec<WordSet>,
-    pub timeout_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
 }
 
 struct Term {

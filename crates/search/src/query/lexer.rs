@@ -7,8 +7,8 @@ use crate::resp::CommandError;
 /// A token with its byte offset in the query text.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Located<'a> {
-    pub token: Token<'a>,
-    pub offset: usize,
+    pub(crate) token: Token<'a>,
+    pub(crate) offset: usize,
 }
 
 /// A unit of the query language. Its text still has backslash escapes.
@@ -29,11 +29,11 @@ pub(crate) enum Token<'a> {
 /// A word, number, quoted string or parameter, with any leading or trailing asterisk that makes it a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Term<'a> {
-    pub form: Form,
+    pub(crate) form: Form,
     /// The term's text, without `$`, quotes and asterisks.
-    pub text: &'a [u8],
-    pub has_leading_star: bool,
-    pub has_trailing_star: bool,
+    pub(crate) text: &'a [u8],
+    pub(crate) has_leading_star: bool,
+    pub(crate) has_trailing_star: bool,
 }
 
 /// How a term is written.

@@ -24,13 +24,13 @@ pub(crate) const QUERY_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of terms and operators of a query, including the words of its phrases.
 pub(crate) const TOKENS_MAX: usize = 65_536;
 /// The maximum number of nested parentheses, negations and field modifiers.
-pub const DEPTH_MAX: usize = 256;
+pub(crate) const DEPTH_MAX: usize = 256;
 /// The maximum number of bytes that parameters add to a query. Each use of a parameter counts.
 pub(crate) const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of parameters of a query.
 pub(crate) const PARAMETERS_MAX: usize = 16_384;
 /// The largest k of a KNN search.
-pub const K_MAX: usize = 1_000_000;
+pub(crate) const K_MAX: usize = 1_000_000;
 /// The maximum number of vector distances to which a query gives an alias.
 pub(crate) const DISTANCES_MAX: usize = 64;
 /// The maximum number of operands of an intersection with SLOP or INORDER.
@@ -38,15 +38,15 @@ pub(crate) const NEAR_OPERANDS_MAX: usize = 256;
 
 /// A parsed query.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Query {
-    pub filter: Node,
+pub(crate) struct Query {
+    pub(crate) filter: Node,
     /// The KNN clause, if any. It restricts the matches of `filter` to those nearest to a vector.
-    pub knn: Option<Knn>,
+    pub(crate) knn: Option<Knn>,
 }
 
 /// A condition on documents.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Node {
+pub(crate) enum Node {
     All,
     Nothing,
     And(Vec<Node>),
@@ -105,15 +105,15 @@ pub enum Node {
 
 /// The SLOP and INORDER conditions. The default imposes no restriction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Proximity {
+pub(crate) struct Proximity {
     /// The maximum number of other words between the operands, in total.
-    pub slop: Option<usize>,
-    pub is_ordered: bool,
+    pub(crate) slop: Option<usize>,
+    pub(crate) is_ordered: bool,
 }
 
 /// The words or tags that a term matches. An empty `Exact` matches the empty value of an INDEXEMPTY field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pattern {
+pub(crate) enum Pattern {
     Exact(Vec<u8>),
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
@@ -126,19 +126,19 @@ pub enum Pattern {
 
 /// A search for nearest neighbours.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Knn {
-    pub field: FieldId,
+pub(crate) struct Knn {
+    pub(crate) field: FieldId,
     /// The query vector, which has the field's dimension and element type.
-    pub vector: Vec<u8>,
-    pub k: usize,
-    pub ef_runtime: Option<usize>,
+    pub(crate) vector: Vec<u8>,
+    pub(crate) k: usize,
+    pub(crate) ef_runtime: Option<usize>,
     /// The name of the distance in results.
-    pub alias: Vec<u8>,
+    pub(crate) alias: Vec<u8>,
 }
 
 /// The function that ranks matches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Scorer {
+pub(crate) enum Scorer {
     #[default]
     Bm25Std,
     Bm25,
@@ -150,7 +150,7 @@ pub enum Scorer {
 
 impl Query {
     /// Adds a condition to the filter.
-    pub fn restrict(&mut self, condition: Node) {
+    pub(crate) fn restrict(&mut self, condition: Node) {
         self.filter = match std::mem::replace(&mut self.filter, Node::All) {
             Node::All => condition,
             Node::And(mut children) => {
@@ -162,7 +162,7 @@ impl Query {
     }
 
     /// The aliases of the vector distances that the query yields. The KNN clause's alias comes first.
-    pub fn distance_aliases(&self) -> Vec<&[u8]> {
+    pub(crate) fn distance_aliases(&self) -> Vec<&[u8]> {
         let mut aliases: Vec<&[u8]> = self.knn.iter().map(|knn| &knn.alias[..]).collect();
         self.filter.visit(&mut |node| {
             if let Node::VectorRange { alias: Some(alias), .. } = node {
@@ -173,7 +173,7 @@ impl Query {
     }
 
     /// Does the filter search TEXT fields?
-    pub fn has_words(&self) -> bool {
+    pub(crate) fn has_words(&self) -> bool {
         let mut has_words = false;
         self.filter.visit(&mut |node| {
             has_words |= matches!(node, Node::Word { .. } | Node::Phrase { .. } | Node::Ideographs { .. })

@@ -39,8 +39,8 @@ pub(crate) enum Rescorer {
 /// The other words that a word of the query matches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Expander {
-    pub stems: bool,
-    pub synonyms: bool,
+    pub(crate) stems: bool,
+    pub(crate) synonyms: bool,
 }
 
 impl Default for Expander {
@@ -52,13 +52,13 @@ impl Default for Expander {
 /// The options that affect how a query is parsed and evaluated.
 #[derive(Clone, Debug)]
 pub struct QueryOptions {
-    pub scorer: Scorer,
+    pub(crate) scorer: Scorer,
     /// The language of the query; None means the language of the index.
-    pub language: Option<Language>,
+    pub(crate) language: Option<Language>,
     /// The timeout in milliseconds. Zero disables it.
-    pub timeout_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
     /// The query dialect, from 1 to 4.
-    pub dialect: u8,
+    pub(crate) dialect: u8,
     pub(crate) rescorer: Option<Rescorer>,
     pub(crate) tanh_factor: usize,
     pub(crate) payload: Vec<u8>,
@@ -94,7 +94,7 @@ impl Default for QueryOptions {
 impl QueryOptions {
     /// Consumes the option at the head of `args` if FT.SEARCH and FT.AGGREGATE share it. Returns whether it was
     /// consumed.
-    pub fn take(&mut self, args: &mut &[&[u8]]) -> Result<bool, CommandError> {
+    pub(crate) fn take(&mut self, args: &mut &[&[u8]]) -> Result<bool, CommandError> {
         let Some((option, mut rest)) = args.split_first() else { return Ok(false) };
         match &option.to_ascii_uppercase()[..] {
             b"VERBATIM" => self.is_verbatim = true,

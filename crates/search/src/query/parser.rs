@@ -27,28 +27,28 @@ pub(crate) type Parsed = Result<Option<Node>, CommandError>;
 
 /// The state of parsing one query.
 pub(crate) struct Parser<'a> {
-    pub schema: &'a Schema,
-    pub options: &'a QueryOptions,
+    pub(crate) schema: &'a Schema,
+    pub(crate) options: &'a QueryOptions,
     tokens: Vec<Located<'a>>,
     /// The index of the next token. It never passes `Token::End`.
     position: usize,
     depth: usize,
     substituted_bytes: usize,
     /// The number of tokens plus the words of the phrases parsed so far, for the limit on query size.
-    pub term_count: usize,
+    pub(crate) term_count: usize,
 }
 
 /// The TEXT fields in which words are searched.
 #[derive(Clone, Copy)]
 pub(crate) struct TextScope<'a> {
-    pub fields: &'a [FieldId],
+    pub(crate) fields: &'a [FieldId],
     /// Were the fields selected by an `@field:` modifier?
     is_explicit: bool,
 }
 
 impl Query {
     /// Parses a query, and substitutes its parameters.
-    pub fn parse(text: &[u8], schema: &Schema, options: &QueryOptions) -> Result<Query, CommandError> {
+    pub(crate) fn parse(text: &[u8], schema: &Schema, options: &QueryOptions) -> Result<Query, CommandError> {
         check_limit(text.len(), QUERY_BYTES_MAX, "bytes in the query")?;
         let tokens = tokenize(text, options.dialect)?;
         let term_count = tokens.len() - 1;

@@ -39,9 +39,9 @@ pub struct Collector {
 
 impl Collector {
     /// Prepares the query. `index` must have the schema with which the request was parsed.
-    pub fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, index: &Index, shards: Shards) -> Result<Collector, CommandError> {
         let needs_scores = request.count > 0 && (request.with_scores || matches!(request.order, Order::Score));
-        let matcher = Matcher::of(index, &request.query, &request.options, needs_scores)?;
+        let matcher = Matcher::new(index, &request.query, &request.options, needs_scores)?;
         let position_of = |alias: &&[u8]| matcher.distance_names().iter().position(|name| name == alias);
         let is_page = shards == Shards::One;
         Ok(Collector {
@@ -59,7 +59,7 @@ impl Collector {
     }
 
     /// Continues the query, and returns its result at the end.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &Index,
         scope: Scope<'_>,

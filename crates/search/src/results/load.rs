@@ -41,7 +41,7 @@ enum Source {
 
 impl Projection {
     /// Resolves `name`, which is a field of the schema, a hash field, a JSON path, or `__key`.
-    pub fn new(schema: &Schema, name: &[u8], dialect: u8) -> Result<Projection, CommandError> {
+    pub(crate) fn new(schema: &Schema, name: &[u8], dialect: u8) -> Result<Projection, CommandError> {
         let field = schema.field(name).map(|(_, field)| field);
         let identifier = field.map_or(name, |field| &field.identifier);
         Ok(Projection(match (schema.key_type, field) {
@@ -72,7 +72,12 @@ impl Projection {
     ///
     /// # Errors
     /// If a JSON path exceeds its limits.
-    pub fn value(&self, entry: EntryRef<'_>, now_ms: i64, budget: &mut Budget) -> Result<Option<Loaded>, CommandError> {
+    pub(crate) fn value(
+        &self,
+        entry: EntryRef<'_>,
+        now_ms: i64,
+        budget: &mut Budget,
+    ) -> Result<Option<Loaded>, CommandError> {
         Ok(match &self.0 {
             Source::Absent => None,
             Source::Key => Some(Loaded::Text(entry.key().to_vec())),
@@ -103,11 +108,6 @@ impl Projection {
                 }
             }
         })
-    }
-
-    /// The value as text. None if the document lacks the field, or it is null or cannot be loaded.
-    pub fn read(&self, entry: EntryRef<'_>, now_ms: i64) -> Option<Vec<u8>> {
-        self.value(entry, now_ms, &mut Budget::step()).ok()??.into_text()
     }
 }
 

@@ -32,7 +32,7 @@ pub struct Merger {
 
 impl Merger {
     /// Takes one result from each shard, in any order.
-    pub fn new(request: Rc<Request>, partials: Vec<Partial>) -> Result<Merger, CommandError> {
+    pub(crate) fn new(request: Rc<Request>, partials: Vec<Partial>) -> Result<Merger, CommandError> {
         let is_page = partials.iter().any(|partial| partial.is_page);
         let rows_max = if is_page { request.count } else { request.reordered_k().unwrap_or(request.page_end()) };
         let is_plausible =
@@ -55,7 +55,7 @@ impl Merger {
     }
 
     /// Continues merging for about `budget`. Once this returns `Done`, writing the reply cannot fail.
-    pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
+    pub(crate) fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         while !budget.is_spent() {
             budget.spend(if self.is_page { WRITE_NS } else { MERGE_NS });
             if let Some(rows) = self.incoming.last_mut() {
@@ -77,7 +77,7 @@ impl Merger {
     }
 
     /// Writes the next part of the reply, after `step` is done.
-    pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
+    pub(crate) fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
         if !std::mem::replace(&mut self.is_header_written, true) {
             self.write_header(reply);
         }

@@ -20,7 +20,7 @@ pub use request::Request;
 pub use row::Partial;
 
 /// The largest offset and the largest count of LIMIT.
-pub const RESULTS_MAX: usize = 1_000_000;
+pub(crate) const RESULTS_MAX: usize = 1_000_000;
 /// The maximum number of bytes of keys, sort values and fields that one shard holds for a query.
 pub(crate) const RESULT_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of arguments of RETURN.

@@ -43,11 +43,11 @@ pub(super) enum Order {
 
 /// The fields that the reply shows for each document.
 pub(super) struct Layout {
-    pub columns: Vec<(Vec<u8>, Column)>,
+    pub(crate) columns: Vec<(Vec<u8>, Column)>,
     /// Whether the columns are followed by all other fields of the document, as they are without RETURN.
-    pub has_all_fields: bool,
+    pub(crate) has_all_fields: bool,
     /// The TEXT fields that are highlighted or summarized, by their names in the reply.
-    pub marked: BTreeMap<Vec<u8>, FieldId>,
+    pub(crate) marked: BTreeMap<Vec<u8>, FieldId>,
 }
 
 /// The source of a field in the reply.
@@ -76,7 +76,7 @@ struct Clauses<'a, 'b> {
 
 impl Request {
     /// Parses the arguments of FT.SEARCH. `argv` starts with the query text.
-    pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
+    pub(crate) fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
         let mut args = argv;
         let text = take_value(&mut args, "the query")?;
         let mut clauses = Clauses::default();
@@ -124,7 +124,7 @@ impl Request {
     }
 
     /// The argument of TIMEOUT. Zero disables the timeout.
-    pub fn timeout_ms(&self) -> Option<u64> {
+    pub(crate) fn timeout_ms(&self) -> Option<u64> {
         self.options.timeout_ms
     }
 

@@ -23,21 +23,21 @@ pub struct Partial {
 /// A match with its fields.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Row {
-    pub position: Position<'static>,
-    pub key: Vec<u8>,
-    pub score: f64,
-    pub content: Content,
+    pub(crate) position: Position<'static>,
+    pub(crate) key: Vec<u8>,
+    pub(crate) score: f64,
+    pub(crate) content: Content,
 }
 
 /// Orders the matches of a shard without reading their keys, best first. Only matches on different shards can tie, and
 /// their keys break the tie. The merged order thus agrees with that of each shard, so pagination is consistent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Position<'a> {
-    pub rank: Rank<'a>,
+    pub(crate) rank: Rank<'a>,
     /// The KNN distance as `ordered_bits`; zero if the query has no KNN clause.
-    pub distance: u64,
+    pub(crate) distance: u64,
     /// The tie-breaker: the document's ID, or its complement for SORTBY DESC.
-    pub tie: u32,
+    pub(crate) tie: u32,
 }
 
 /// A score or sort value, transformed so that the best match compares as smallest.

@@ -14,7 +14,7 @@ const UNSUPPORTED_OPTIONS: [&str; 5] = ["FILTER", "TEMPORARY", "NOOFFSETS", "NOF
 
 impl Schema {
     /// Parses the arguments of FT.CREATE. `argv` starts with the index name.
-    pub fn parse(argv: &[&[u8]]) -> Result<Schema, CommandError> {
+    pub(crate) fn parse(argv: &[&[u8]]) -> Result<Schema, CommandError> {
         parse_create(argv)?.checked()
     }
 
@@ -36,7 +36,7 @@ impl Schema {
     }
 
     /// The arguments of an FT.CREATE that defines this index, from the index name on.
-    pub fn arguments(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn arguments(&self) -> Vec<Vec<u8>> {
         let mut out = vec![self.name.clone(), "ON".into(), keyword_of(&KeyType::NAMES, self.key_type).into()];
         push_list(&mut out, "PREFIX", &self.prefixes);
         if self.language != Language::default() {

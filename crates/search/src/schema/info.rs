@@ -42,7 +42,7 @@ enum Item<'a> {
 
 impl Summary {
     /// Adds the statistics of another shard. The progress is that of the slowest shard.
-    pub fn merge(&mut self, other: Summary) {
+    pub(crate) fn merge(&mut self, other: Summary) {
         self.percent_indexed = self.progress().min(other.progress());
         self.is_indexing |= other.is_indexing;
         self.last_error = self.last_error.take().or(other.last_error);

@@ -22,15 +22,15 @@ pub(crate) const FIELDS_MAX: usize = 1024;
 /// The maximum number of TEXT fields of an index.
 pub(crate) const TEXT_FIELDS_MAX: usize = 128;
 /// The maximum number of key prefixes of an index.
-pub const PREFIXES_MAX: usize = 1024;
+pub(crate) const PREFIXES_MAX: usize = 1024;
 /// The maximum number of stop words of an index.
 pub(crate) const STOP_WORDS_MAX: usize = 1024;
 /// The maximum number of bytes in the arguments that define an index.
 pub(crate) const DEFINITION_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of components of a vector.
-pub const DIM_MAX: usize = 32_768;
+pub(crate) const DIM_MAX: usize = 32_768;
 /// The largest M of an HNSW field.
-pub const M_MAX: usize = 512;
+pub(crate) const M_MAX: usize = 512;
 /// The largest EF_CONSTRUCTION of an HNSW field.
 pub(crate) const EF_CONSTRUCTION_MAX: usize = 4096;
 /// The largest EF_RUNTIME of an HNSW field or a query.
@@ -46,13 +46,13 @@ pub struct Definition {
 
 impl Definition {
     /// A definition without aliases and synonyms.
-    pub fn new(schema: Arc<Schema>) -> Definition {
+    pub(crate) fn new(schema: Arc<Schema>) -> Definition {
         Definition { schema, aliases: Vec::new(), synonyms: Arc::default() }
     }
 }
 
 /// The position of a field in `Schema::fields`. FT.ALTER only appends fields, so it is stable.
-pub type FieldId = u16;
+pub(crate) type FieldId = u16;
 
 /// The type of the keys that an index covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub enum KeyType {
 
 /// The language of a text, numbered as in the RDB format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Language {
+pub(crate) enum Language {
     #[default]
     English = 0,
     Arabic = 1,
@@ -103,43 +103,43 @@ pub struct Schema {
     pub key_type: KeyType,
     /// The key prefixes, of which there is at least one. The empty prefix covers every key.
     pub prefixes: Vec<Vec<u8>>,
-    pub language: Language,
-    pub default_score: f64,
+    pub(crate) language: Language,
+    pub(crate) default_score: f64,
     /// The hash field or JSON path that holds a document's score.
-    pub score_field: Option<Vec<u8>>,
+    pub(crate) score_field: Option<Vec<u8>>,
     /// The hash field or JSON path that names the language in which a document is stemmed.
-    pub language_field: Option<Vec<u8>>,
+    pub(crate) language_field: Option<Vec<u8>>,
     /// The hash field that holds a document's payload.
-    pub payload_field: Option<Vec<u8>>,
+    pub(crate) payload_field: Option<Vec<u8>>,
     /// The stop words; None for the default list.
-    pub stop_words: Option<Vec<Vec<u8>>>,
+    pub(crate) stop_words: Option<Vec<Vec<u8>>>,
     /// SKIPINITIALSCAN: keys that exist at creation are not indexed until they change.
     pub skips_initial_scan: bool,
-    pub fields: Vec<Field>,
+    pub(crate) fields: Vec<Field>,
 }
 
 /// An indexed attribute.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Field {
+pub(crate) struct Field {
     /// The hash field or JSON path.
-    pub identifier: Vec<u8>,
+    pub(crate) identifier: Vec<u8>,
     /// The name in queries: the argument of AS, or else the identifier.
-    pub name: Vec<u8>,
-    pub kind: FieldKind,
-    pub is_sortable: bool,
+    pub(crate) name: Vec<u8>,
+    pub(crate) kind: FieldKind,
+    pub(crate) is_sortable: bool,
     /// UNF: sort by the original text, not by its lower case.
-    pub is_unnormalized: bool,
+    pub(crate) is_unnormalized: bool,
     /// NOINDEX: the field can be sorted by, but matches no query.
-    pub no_index: bool,
-    pub index_empty: bool,
-    pub index_missing: bool,
+    pub(crate) no_index: bool,
+    pub(crate) index_empty: bool,
+    pub(crate) index_missing: bool,
     /// WITHSUFFIXTRIE, which is recorded but does not affect results.
-    pub with_suffix_trie: bool,
+    pub(crate) with_suffix_trie: bool,
 }
 
 /// The type of a field, with its options.
 #[derive(Clone, Debug, PartialEq)]
-pub enum FieldKind {
+pub(crate) enum FieldKind {
     Text { weight: f64, no_stem: bool },
     Tag { separator: Option<u8>, is_case_sensitive: bool },
     Numeric,
@@ -149,17 +149,17 @@ pub enum FieldKind {
 
 /// The options of a vector field.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct VectorSpec {
-    pub element: Element,
-    pub dim: usize,
-    pub metric: Metric,
-    pub algorithm: Algorithm,
-    pub recorded: RecordedOptions,
+pub(crate) struct VectorSpec {
+    pub(crate) element: Element,
+    pub(crate) dim: usize,
+    pub(crate) metric: Metric,
+    pub(crate) algorithm: Algorithm,
+    pub(crate) recorded: RecordedOptions,
 }
 
 /// Options of a vector field that are only recorded and reported. The field is an uncompressed HNSW graph.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct RecordedOptions {
+pub(crate) struct RecordedOptions {
     /// GRAPH_MAX_DEGREE, if the field was declared as SVS-VAMANA.
     vamana_degree: Option<usize>,
     /// COMPRESSION and TRAINING_THRESHOLD.
@@ -169,7 +169,7 @@ pub struct RecordedOptions {
 
 /// The type of a vector's components, numbered as in the RDB format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Element {
+pub(crate) enum Element {
     Float32,
     Float64,
     Bfloat16,
@@ -180,7 +180,7 @@ pub enum Element {
 
 /// The distance between vectors, numbered as in the RDB format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Metric {
+pub(crate) enum Metric {
     L2,
     InnerProduct,
     Cosine,
@@ -188,7 +188,7 @@ pub enum Metric {
 
 /// How nearest vectors are found.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Algorithm {
+pub(crate) enum Algorithm {
     Flat,
     Hnsw { m: usize, ef_construction: usize, ef_runtime: usize, epsilon: f64 },
 }
@@ -218,7 +218,7 @@ impl Schema {
     }
 
     /// The field with this name.
-    pub fn field(&self, name: &[u8]) -> Option<(FieldId, &Field)> {
+    pub(crate) fn field(&self, name: &[u8]) -> Option<(FieldId, &Field)> {
         (0..).zip(&self.fields).find(|(_, field)| field.name == name)
     }
 }
@@ -261,7 +261,7 @@ impl Language {
     ];
 
     /// The language with this name.
-    pub fn parse(name: &[u8]) -> Result<Language, CommandError> {
+    pub(crate) fn parse(name: &[u8]) -> Result<Language, CommandError> {
         lookup(&Language::NAMES, name).ok_or_else(|| CommandError::unsupported(&format!("LANGUAGE {}", excerpt(name))))
     }
 
@@ -272,7 +272,7 @@ impl Language {
 
 impl FieldKind {
     /// The keyword of the type.
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             FieldKind::Text { .. } => "TEXT",
             FieldKind::Tag { .. } => "TAG",
@@ -326,7 +326,7 @@ impl Element {
     ];
 
     /// Bytes of one component.
-    pub fn size(self) -> usize {
+    pub(crate) fn size(self) -> usize {
         match self {
             Element::Float64 => 8,
             Element::Float32 => 4,

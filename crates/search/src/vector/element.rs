@@ -11,7 +11,7 @@ const FLOAT16_STEP: f32 = 1.0 / (1 << 24) as f32;
 const FLOAT16_MIN_NORMAL: f32 = 1.0 / (1 << 14) as f32;
 
 /// The components of a little-endian blob. Bytes after the last whole component are ignored.
-pub fn components(element: Element, blob: &[u8]) -> Vec<f32> {
+pub(crate) fn components(element: Element, blob: &[u8]) -> Vec<f32> {
     fn each<const N: usize>(blob: &[u8], convert: impl Fn([u8; N]) -> f32) -> Vec<f32> {
         blob.as_chunks().0.iter().map(|bytes| convert(*bytes)).collect()
     }

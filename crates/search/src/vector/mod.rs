@@ -16,7 +16,7 @@ use super::schema::{Algorithm, Metric, VectorSpec};
 use crate::base::rng::Rng;
 use crate::storage::vectors::{self, Stored, UnnamedSet};
 
-pub use element::components;
+pub(crate) use element::components;
 pub use nearest::Nearest;
 
 /// The sentinel value for an absent element.
@@ -30,7 +30,7 @@ const PAGE_LEN: usize = 256;
 
 /// The vectors of one field. A document may have several, in which case its distance is the smallest of their
 /// distances.
-pub struct VectorIndex {
+pub(crate) struct VectorIndex {
     spec: VectorSpec,
     set: UnnamedSet,
     /// For each document, its first element. An element is one vector in `set`.
@@ -48,7 +48,7 @@ pub struct VectorIndex {
 
 /// A query vector, prepared for comparisons. It holds None if the vector has no defined distance.
 #[derive(Clone, Debug)]
-pub struct Probe(Option<Stored>);
+pub(crate) struct Probe(Option<Stored>);
 
 /// A paged array of numbers that default to `NONE`. Only pages with other values are allocated, so growth copies no
 /// entries.
@@ -60,7 +60,7 @@ struct Table {
 
 impl VectorIndex {
     /// An empty index. The seed determines the levels of the graph.
-    pub fn new(spec: VectorSpec, seed: u64) -> VectorIndex {
+    pub(crate) fn new(spec: VectorSpec, seed: u64) -> VectorIndex {
         let metric = match spec.metric {
             Metric::L2 => vectors::Metric::L2,
             Metric::InnerProduct => vectors::Metric::InnerProduct,
@@ -76,7 +76,7 @@ impl VectorIndex {
 
     /// Replaces the vectors of a document; an empty list removes the document. Unchanged vectors cost only a
     /// comparison.
-    pub fn set(&mut self, doc: u32, vectors: &[Vec<f32>], budget: &mut Budget) {
+    pub(crate) fn set(&mut self, doc: u32, vectors: &[Vec<f32>], budget: &mut Budget) {
         let store = |vector: &Vec<f32>| self.set.store(&element::rounded(self.spec.element, vector));
         let stored: SmallVec<Stored, 1> = vectors.iter().filter_map(store).collect();
         budget.spend(20 + vectors.len() * self.spec.dim * 4);
@@ -108,24 +108,24 @@ impl VectorIndex {
     }
 
     /// Does the document have a vector?
-    pub fn contains(&self, doc: u32) -> bool {
+    pub(crate) fn contains(&self, doc: u32) -> bool {
         self.first.get(doc) != NONE
     }
 
     /// Prepares the query vector `blob`, which must have the field's dimension and element type.
-    pub fn probe(&self, blob: &[u8]) -> Probe {
+    pub(crate) fn probe(&self, blob: &[u8]) -> Probe {
         Probe(self.set.store(&components(self.spec.element, blob)))
     }
 
     /// The distance as RediSearch reports it: squared for L2, one minus the product for IP and COSINE. Never NaN.
     /// None if the document has no vector.
-    pub fn distance(&self, probe: &Probe, doc: u32) -> Option<f64> {
+    pub(crate) fn distance(&self, probe: &Probe, doc: u32) -> Option<f64> {
         self.distance_within(probe, doc, f64::INFINITY)
     }
 
     /// The distance, if it is at most `limit`. Rejecting a document takes about half the time of `distance`.
     #[inline]
-    pub fn distance_within(&self, probe: &Probe, doc: u32, limit: f64) -> Option<f64> {
+    pub(crate) fn distance_within(&self, probe: &Probe, doc: u32, limit: f64) -> Option<f64> {
         let first = self.first.get(doc);
         let vector = if first < UNDEFINED { probe.0.as_ref() } else { None };
         let Some(vector) = vector else {
@@ -155,7 +155,7 @@ impl VectorIndex {
 
     /// Prefetches the cache lines that a later comparison with the document reads first.
     #[inline]
-    pub fn prefetch(&self, doc: u32) {
+    pub(crate) fn prefetch(&self, doc: u32) {
         let id = self.first.get(doc);
         if id < UNDEFINED {
             self.set.prefetch(id);
@@ -163,28 +163,24 @@ impl VectorIndex {
     }
 
     /// The estimated time to compare an average document with a probe, in nanoseconds.
-    pub fn compare_ns(&self) -> usize {
+    pub(crate) fn compare_ns(&self) -> usize {
         self.set.compare_ns() * self.vectors_per_document()
     }
 
     /// The number of documents.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.documents
     }
 
-    /// Is the index empty?
-    pub fn is_empty(&self) -> bool {
-        self.documents == 0
-    }
-
     /// Bytes of all allocations.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let tables = [&self.first, &self.owner, &self.next, &self.previous];
         size_of::<VectorIndex>() + self.set.memory_bytes() + tables.map(Table::memory_bytes).iter().sum::<usize>()
     }
 
     /// Asserts that the graph is consistent and that each element belongs to exactly one document.
-    pub fn check_invariants(&self) {
+    #[cfg(test)]
+    pub(crate) fn check_invariants(&self) {
         self.set.check_invariants();
         let mut documents = 0;
         let mut elements = 0;

@@ -74,7 +74,7 @@ struct Candidate {
 
 impl Nearest {
     /// A search for `k` documents. `ef` overrides the field's EF_RUNTIME.
-    pub fn new(index: &VectorIndex, probe: Probe, k: usize, ef: Option<usize>) -> Nearest {
+    pub(crate) fn new(index: &VectorIndex, probe: Probe, k: usize, ef: Option<usize>) -> Nearest {
         let phase = match index.spec.algorithm {
             _ if k == 0 => Phase::Sort,
             Algorithm::Flat => Phase::Scan { start: 0, remaining: None },
@@ -99,7 +99,7 @@ impl Nearest {
 
     /// Continues the search. Once complete, it returns `k` accepted documents with their distances, or all if there
     /// are fewer, nearest first. `accepts` may be asked about a document more than once.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &VectorIndex,
         accepts: &mut Accepts<'_>,

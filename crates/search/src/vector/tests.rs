@@ -182,7 +182,7 @@ fn undefined_and_overflowing_distances_corrupt_nothing() {
         }
         (0..=400).for_each(|doc| set(&mut index, &mut model, doc, Vec::new()));
         index.check_invariants();
-        assert!(index.is_empty());
+        assert_eq!(index.len(), 0);
     }
 }
 

@@ -13,7 +13,7 @@ pub struct CatalogEntry {
     /// All ACL categories that the command belongs to.
     pub categories: Categories,
     /// The catalog indexes of the command's subcommands.
-    pub subcommands: Vec<u16>,
+    pub(crate) subcommands: Vec<u16>,
 }
 
 /// All commands, indexed by their number in the server's command table. Commands that this server does not implement
@@ -26,7 +26,7 @@ pub struct Catalog {
 
 impl Catalog {
     /// A catalog of these commands, numbered in iteration order. The subcommands of `a` are those called `a|...`.
-    pub fn new(commands: impl IntoIterator<Item = (String, Categories)>) -> Catalog {
+    pub(crate) fn new(commands: impl IntoIterator<Item = (String, Categories)>) -> Catalog {
         let mut catalog = Catalog::default();
         for (name, categories) in commands {
             let number = catalog.entries.len() as u16;
@@ -44,13 +44,8 @@ impl Catalog {
     }
 
     /// How many commands and subcommands there are.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
-    }
-
-    /// Is the catalog empty?
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 
     /// Looks up the number of a command or subcommand by its full name, ignoring case.

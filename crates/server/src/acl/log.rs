@@ -98,7 +98,7 @@ impl Entry {
 
 impl Log {
     /// Records a denial. The log keeps at most `max` entries.
-    pub fn add(&mut self, refusal: Refusal, client: String, now: UnixMillis, max: usize) {
+    pub(crate) fn add(&mut self, refusal: Refusal, client: String, now: UnixMillis, max: usize) {
         let is_same = |entry: &Entry| entry.refusal == refusal && now.0 - entry.created.0 <= SAME_MS;
         let known = self.entries.iter().position(is_same).and_then(|at| self.entries.remove(at));
         let entry = match known {

@@ -83,7 +83,7 @@ impl Acl {
     }
 
     /// Replaces all users. If `users` contains no default user, the current default user is kept.
-    pub fn replace_all(&mut self, users: Vec<User>) {
+    pub(crate) fn replace_all(&mut self, users: Vec<User>) {
         let default = self.users.remove(DEFAULT_USER);
         self.users = default.into_iter().chain(users).map(|user| (user.name.clone(), user)).collect();
     }

@@ -26,7 +26,7 @@ pub enum Why {
 
 impl Why {
     /// The error message.
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Why::Syntax => "Syntax error",
             Why::Unknown => "Unknown command or category name in ACL",

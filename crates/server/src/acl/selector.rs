@@ -19,16 +19,16 @@ pub struct KeyAccess {
 
 /// A pattern of keys that the selector gives access to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyPattern {
+pub(crate) struct KeyPattern {
     /// A glob pattern.
-    pub pattern: Vec<u8>,
+    pub(crate) pattern: Vec<u8>,
     /// The permitted access.
-    pub access: KeyAccess,
+    pub(crate) access: KeyAccess,
 }
 
 /// Whether a rule grants or revokes a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Grant {
+pub(crate) enum Grant {
     Allow,
     Deny,
 }
@@ -65,12 +65,12 @@ pub struct Selector {
 
 impl Selector {
     /// A selector that allows nothing, on all databases.
-    pub fn none(catalog: &Catalog) -> Selector {
+    pub(crate) fn none(catalog: &Catalog) -> Selector {
         Selector { allowed: vec![0; catalog.len().div_ceil(64)], ..Selector::default() }
     }
 
     /// Whether the selector allows everything.
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.all_commands && self.all_keys && self.all_channels && self.dbs.is_none()
     }
 
@@ -105,7 +105,7 @@ impl Selector {
     }
 
     /// Grants or revokes one command (with its subcommands) or one subcommand.
-    pub fn set_command(&mut self, catalog: &Catalog, number: u16, grant: Grant) {
+    pub(crate) fn set_command(&mut self, catalog: &Catalog, number: u16, grant: Grant) {
         self.set_with_subcommands(catalog, number, grant);
         if let Some(entry) = catalog.entry(number) {
             self.note_rule(&entry.name, grant);
@@ -170,7 +170,7 @@ impl Selector {
     }
 
     /// Whether the selector allows all keys.
-    pub fn has_all_keys(&self) -> bool {
+    pub(crate) fn has_all_keys(&self) -> bool {
         self.all_keys
     }
 
@@ -252,7 +252,7 @@ impl Selector {
     }
 
     /// Whether the selector allows this channel. A subscription pattern must be identical to an allowed pattern.
-    pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+    pub(crate) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let fits = |known: &Vec<u8>| {
             if is_pattern { known == channel } else { glob::is_match(known, channel, Case::Sensitive) }
         };
@@ -343,7 +343,7 @@ impl Selector {
     }
 
     /// The rules that recreate this selector.
-    pub fn text(&self) -> Vec<u8> {
+    pub(crate) fn text(&self) -> Vec<u8> {
         let mut parts = Vec::new();
         if self.all_keys || !self.keys.is_empty() {
             parts.push(self.keys_text());

@@ -42,7 +42,7 @@ impl User {
     }
 
     /// The initial default user: enabled, without a password, and with all permissions.
-    pub fn default_user(catalog: &Catalog) -> User {
+    pub(crate) fn default_user(catalog: &Catalog) -> User {
         let mut user = User::new(super::DEFAULT_USER, catalog, NewChannels::None);
         user.is_on = true;
         user.no_password = true;
@@ -53,7 +53,7 @@ impl User {
     }
 
     /// Resets the user to the state of a newly created one.
-    pub fn reset(&mut self, catalog: &Catalog, new: NewChannels) {
+    pub(crate) fn reset(&mut self, catalog: &Catalog, new: NewChannels) {
         self.is_on = false;
         self.no_password = false;
         self.skips_sanitizing = false;
@@ -109,7 +109,7 @@ impl User {
     }
 
     /// Whether any of the user's selectors may read every key.
-    pub fn reads_every_key(&self) -> bool {
+    pub(crate) fn reads_every_key(&self) -> bool {
         let reading = KeyAccess { reads: true, writes: false };
         self.all_selectors().any(|selector| selector.allows_every_key(reading))
     }
@@ -124,7 +124,7 @@ impl User {
     }
 
     /// The filter for listings of this database's keys. None if the user may read all of them.
-    pub fn key_filter(&self, db: DbIndex) -> Option<KeyFilter> {
+    pub(crate) fn key_filter(&self, db: DbIndex) -> Option<KeyFilter> {
         let db = i64::from(db.0);
         if self.readable_patterns(db).any(|pattern| pattern == b"*") {
             return None;

@@ -81,7 +81,7 @@ impl Subscriptions {
     }
 
     /// Bytes of memory held.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.name_bytes + 96 * (self.channels.len() + self.patterns.len() + self.shard_channels.len())
     }
 }
@@ -149,7 +149,7 @@ impl Pubsub {
 
     /// An estimate of the memory of all subscriptions, here and in the clients' `Subscriptions`.
     #[inline]
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -159,7 +159,7 @@ impl Pubsub {
     }
 
     /// The patterns that match a channel, with their listeners.
-    pub fn matching(&self, channel: &[u8]) -> Vec<(Vec<u8>, Vec<Listener>)> {
+    pub(crate) fn matching(&self, channel: &[u8]) -> Vec<(Vec<u8>, Vec<Listener>)> {
         let mut hits = Vec::new();
         pattern_search::visit_matches(&self.patterns, channel, |pattern, listeners| {
             hits.push((pattern.to_vec(), listeners.iter().copied().collect()));

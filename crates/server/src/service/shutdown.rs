@@ -118,7 +118,7 @@ fn try_start_failover(server: &mut Server, request: ShutdownRequest) -> bool {
     };
     // An explicitly requested failover accepts a replica with weaker persistence, and is not followed by a failback.
     let durability_min = if request.failover { Durability::None } else { durability(&server.config) };
-    let has_started = cluster.hand_over_keeping(server.now, durability_min);
+    let has_started = cluster.hand_over(server.now, durability_min);
     // The other half of the timeout remains for this master's own failover.
     let timeout_us = server.config.shutdown_timeout as u64 * 1_000_000;
     cluster.queue_shutdown_failover(timeout_us / 2);

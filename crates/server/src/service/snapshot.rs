@@ -193,7 +193,7 @@ pub(super) fn start(
     };
     // The writer's buffers count toward the memory account of snapshots, starting at zero bytes.
     let buffers = cx.keyspace.ledger().charge(Account::Snapshots, 0);
-    let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
+    let (snapshot, job) = Snapshot::new(sink, buffers, options, cx.host.wake(), cx.host.sleep());
     if let Err(error) = cx.host.spawn("snapshot", job) {
         cx.keyspace.discard_snapshot();
         return Err(reason(&error));
@@ -262,7 +262,7 @@ pub(super) fn version_aux(dialect: RdbDialect) -> (&'static str, Vec<u8>) {
 }
 
 /// The options and metadata for writing an RDB file. Also logs warnings for data that `rdb-dialect` cannot represent.
-pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
+pub(crate) fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
     let config = &server.config;
     let access = access_note(server);
     warn_of_dialect_limits(server, &size);

@@ -41,20 +41,20 @@ pub struct Prefix {
 /// A shard's part of CACHE.PURGE.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SweepRequest {
-    pub prefix: Prefix,
-    pub slots: Vec<u16>,
+    pub(crate) prefix: Prefix,
+    pub(crate) slots: Vec<u16>,
     /// The ID of a master that has swept these slots while it was migrating them to this shard.
-    pub source: Option<Vec<u8>>,
+    pub(crate) source: Option<Vec<u8>>,
 }
 
 /// The result of a `SweepRequest`. The coordinator requests the unlisted slots again.
 #[derive(Serialize, Deserialize)]
 pub struct Swept {
-    pub deleted: u64,
+    pub(crate) deleted: u64,
     /// The slots that are complete.
-    pub slots: Vec<u16>,
+    pub(crate) slots: Vec<u16>,
     /// The slots that the target of their migration must sweep next, by the target's ID.
-    pub migrating: BTreeMap<Vec<u8>, Vec<u16>>,
+    pub(crate) migrating: BTreeMap<Vec<u8>, Vec<u16>>,
 }
 
 pub(super) struct Sweep {

@@ -90,7 +90,7 @@ pub struct Memory {
     /// delayed writers before any later write executes.
     pub(crate) awaits_room: bool,
     /// Clients whose writes wait for room, or for a backlog to shrink.
-    pub delayed: Vec<ClientId>,
+    pub(crate) delayed: Vec<ClientId>,
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
     /// Has a waiting write ended a client's output pause, so that unread replies can grow without bound?
@@ -130,14 +130,14 @@ pub(crate) const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, A
 
 /// The state of one account of `BACKLOGGED`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     /// When the current delay of writers began.
     pub(crate) delayed_since: Option<MonoTime>,
     /// The bytes of free process memory that the account may use beyond its budget, because its consumer (a disk or a
     /// link) is slow.
-    pub overdraft: usize,
+    pub(crate) overdraft: usize,
     /// The consumer's progress at `delayed_since`.
-    pub progress: u64,
+    pub(crate) progress: u64,
 }
 
 /// When the process's resident memory is next read, and the result of earlier readings.
@@ -145,11 +145,11 @@ pub struct Backlog {
 pub struct Probe {
     /// The allocated bytes above which the resident memory is read without waiting for cron.
     pub above: usize,
-    pub limit_read_at: MonoTime,
-    pub purged_at: MonoTime,
+    pub(crate) limit_read_at: MonoTime,
+    pub(crate) purged_at: MonoTime,
     /// The resident size at which memory was last released to stay below the process's limit. Zero while the resident
     /// size is below the high-water mark.
-    pub relieved_bytes: usize,
+    pub(crate) relieved_bytes: usize,
 }
 
 /// The memory of a server at one moment.
@@ -166,12 +166,12 @@ pub struct Usage {
 
 /// A `Usage` with its limits.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
-    pub usage: Usage,
+pub(crate) struct Budget {
+    pub(crate) usage: Usage,
     /// The budget of all accounts together, excluding the replication backlog.
-    pub bytes: usize,
+    pub(crate) bytes: usize,
     /// The replication backlog is configured explicitly, so it does not reduce the budget of other working memory.
-    pub backlog_bytes: usize,
+    pub(crate) backlog_bytes: usize,
     /// The cache statistics do not reduce that budget either, unless the process lacks the memory for both.
     cache_stats_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.

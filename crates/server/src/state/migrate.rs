@@ -44,7 +44,7 @@ pub struct Transfer {
 
 /// A request in flight. Replies arrive in order.
 #[derive(Clone, Debug)]
-pub enum Sent {
+pub(crate) enum Sent {
     Auth,
     Select(i64),
     Restore {
@@ -58,24 +58,24 @@ pub enum Sent {
 
 /// A connection to a target server. It is kept for the next MIGRATE.
 #[derive(Debug)]
-pub struct Way {
-    pub target: Target,
-    pub is_open: bool,
+pub(crate) struct Way {
+    pub(crate) target: Target,
+    pub(crate) is_open: bool,
     /// Has the first transfer in `transfers` sent its AUTH and SELECT?
-    pub is_greeted: bool,
+    pub(crate) is_greeted: bool,
     /// Did an earlier transfer use this connection? The other server may have closed it since.
-    pub is_reused: bool,
+    pub(crate) is_reused: bool,
     /// Whether the target needs values in the portable DUMP format that most servers can read.
-    pub wants_wide: bool,
+    pub(crate) wants_wide: bool,
     /// The database that is selected on the target.
-    pub selected: i64,
+    pub(crate) selected: i64,
     /// The first transfer is running, and the others wait.
-    pub transfers: VecDeque<Transfer>,
-    pub sent: VecDeque<Sent>,
+    pub(crate) transfers: VecDeque<Transfer>,
+    pub(crate) sent: VecDeque<Sent>,
     /// The bytes of a partially received reply.
-    pub received: Vec<u8>,
+    pub(crate) received: Vec<u8>,
     /// When the connection last made progress.
-    pub active_at: MonoTime,
+    pub(crate) active_at: MonoTime,
 }
 
 /// Keys that were sent to a target and are not confirmed yet, each with the number of its transfer. These keys must not
@@ -90,13 +90,13 @@ impl InFlight {
     }
 
     /// Is a key of this name in flight, in any database?
-    pub fn has(&self, key: &[u8]) -> bool {
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
         let all = (key.to_vec(), DbIndex(0))..=(key.to_vec(), DbIndex(u16::MAX));
         self.0.range(all).next().is_some()
     }
 
     /// Locks a key for a transfer. False if another transfer has locked it.
-    pub fn lock(&mut self, db: DbIndex, key: &[u8], transfer: u64) -> bool {
+    pub(crate) fn lock(&mut self, db: DbIndex, key: &[u8], transfer: u64) -> bool {
         *self.0.entry((key.to_vec(), db)).or_insert(transfer) == transfer
     }
 
@@ -145,7 +145,7 @@ impl UnsentOutput {
 #[derive(Debug, Default)]
 pub struct Migrations {
     /// The connections to target servers, by link number.
-    pub ways: BTreeMap<u64, Way>,
+    pub(crate) ways: BTreeMap<u64, Way>,
     /// The output of each connection, by link number. It may outlive its request, which a target can refuse early.
     pub(crate) unsent: BTreeMap<u64, UnsentOutput>,
     pub in_flight: InFlight,
@@ -153,15 +153,15 @@ pub struct Migrations {
     /// arrived.
     pub(crate) repairs: BTreeMap<Slot, MonoTime>,
     /// The last client that counted the keys of an importing or migrating slot, which is the first step of a repair.
-    pub counted: Option<(ClientId, Slot)>,
+    pub(crate) counted: Option<(ClientId, Slot)>,
     /// Are clients waiting to modify a key in flight?
-    pub holds_clients: bool,
+    pub(crate) holds_clients: bool,
     /// Is a client waiting until no key is in flight? No further keys are sent until it has resumed.
-    pub is_resting: bool,
+    pub(crate) is_resting: bool,
     /// The number of keys that have left this server. A search query restarts when this number changes.
     pub(crate) moved_keys: u64,
     /// The last number given to a link or a transfer.
-    pub last_number: u64,
+    pub(crate) last_number: u64,
 }
 
 impl Migrations {

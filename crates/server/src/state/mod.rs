@@ -154,16 +154,16 @@ pub struct ShutdownRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShutdownWait {
     /// The latest request.
-    pub request: ShutdownRequest,
+    pub(crate) request: ShutdownRequest,
     /// When the server shuts down even if its replicas have not caught up.
-    pub until: MonoTime,
+    pub(crate) until: MonoTime,
     /// The state of this cluster node's failover.
-    pub hand_over: HandOver,
+    pub(crate) hand_over: HandOver,
 }
 
 /// The progress of a graceful failover before a node shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub(crate) enum HandOver {
     /// No failover: the node keeps its slots.
     None,
     /// Waiting for a replica to finish its full sync.
@@ -188,7 +188,7 @@ pub struct Eviction {
     pub over_since: Option<MonoTime>,
     /// Whether memory was over the limit with nothing left to evict when the current request arrived. It is decided
     /// once per request, and applies to all commands of a script or transaction.
-    pub is_exhausted: bool,
+    pub(crate) is_exhausted: bool,
 }
 
 /// Switches that DEBUG sets, for tests.

@@ -13,26 +13,26 @@ const LOCKOUTS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct OlderReplicas {
     /// The older replicas that are connected to this master or may return, by the client ID of their last connection.
-    pub known: BTreeMap<u64, OlderReplica>,
+    pub(crate) known: BTreeMap<u64, OlderReplica>,
     /// The least recent one is first.
-    pub lockouts: VecDeque<Lockout>,
+    pub(crate) lockouts: VecDeque<Lockout>,
 }
 
 #[derive(Debug)]
 pub(crate) struct OlderReplica {
-    pub address: String,
-    pub missing: FeatureSet,
-    pub last_connected: MonoTime,
+    pub(crate) address: String,
+    pub(crate) missing: FeatureSet,
+    pub(crate) last_connected: MonoTime,
 }
 
 /// A replica whose last request for a sync was refused.
 #[derive(Debug)]
 pub(crate) struct Lockout {
-    pub ip: String,
-    pub port: u16,
+    pub(crate) ip: String,
+    pub(crate) port: u16,
     /// The features that the data use and the replica lacks.
-    pub features: FeatureSet,
-    pub refused_at: MonoTime,
+    pub(crate) features: FeatureSet,
+    pub(crate) refused_at: MonoTime,
 }
 
 impl OlderReplicas {

@@ -39,7 +39,7 @@ pub fn new_channels(config: &Config) -> NewChannels {
 }
 
 /// A request as ACL rules see it. `db` is the selected database, `databases` the number of databases.
-pub fn request_of<'a>(
+pub(crate) fn request_of<'a>(
     table: &CommandTable,
     id: CommandId,
     argv: &'a [&'a [u8]],

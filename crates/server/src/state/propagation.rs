@@ -17,7 +17,7 @@ use crate::storage::alloc;
 
 /// The listeners that get a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Listeners {
+pub(crate) enum Listeners {
     /// The append-only file and replicas.
     #[default]
     All,
@@ -31,7 +31,7 @@ pub enum Listeners {
 
 /// Commands that must be propagated as one transaction.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Unit {
+pub(crate) struct Unit {
     /// The offset in the turn's buffer at which the commands begin.
     start: usize,
     /// Number of commands so far.
@@ -46,7 +46,7 @@ pub struct Propagation {
     /// Is there any listener? If not, nothing is buffered.
     pub enabled: bool,
     /// The listeners of the commands that follow.
-    pub listeners: Listeners,
+    pub(crate) listeners: Listeners,
     /// The encoded commands to propagate instead of the request. `replacement_ends` holds the database and the end
     /// offset of each.
     instead: Vec<u8>,
@@ -78,7 +78,7 @@ pub struct Propagation {
 /// The commands of one turn.
 pub struct Run<'a> {
     /// The commands as RESP.
-    pub bytes: &'a mut Vec<u8>,
+    pub(crate) bytes: &'a mut Vec<u8>,
     marks: &'a [(usize, Listeners)],
 }
 
@@ -89,7 +89,7 @@ impl Run<'_> {
     }
 
     /// All parts in order, each with its listeners.
-    pub fn parts(&self) -> impl Iterator<Item = (Listeners, &[u8])> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (Listeners, &[u8])> {
         let ends = self.marks.iter().map(|&(at, _)| at).chain([self.bytes.len()]);
         let parts = [(0, Listeners::All)].into_iter().chain(self.marks.iter().copied()).zip(ends);
         parts.map(|((from, listeners), to)| (listeners, &self.bytes[from..to]))
@@ -143,7 +143,7 @@ fn insert_for_all(marks: &mut Vec<(usize, Listeners)>, start: usize, len: usize)
 impl Propagation {
     /// The current epoch, to which the commands in the buffer belong.
     #[inline]
-    pub fn epoch(&self) -> CommitEpoch {
+    pub(crate) fn epoch(&self) -> CommitEpoch {
         self.ended_epoch.next()
     }
 
@@ -204,7 +204,7 @@ impl Propagation {
 
     /// Buffers the result of the running command: the commands given to `instead`, or the request itself if it changed
     /// data.
-    pub fn settle(&mut self, db: DbIndex, argv: &[&[u8]], changed: bool) {
+    pub(crate) fn settle(&mut self, db: DbIndex, argv: &[&[u8]], changed: bool) {
         if !self.enabled {
             // Writes are counted even without listeners, because WAITAOF needs the offset to determine which writes the
             // AOF does not contain.
@@ -319,7 +319,7 @@ impl Propagation {
     }
 
     /// The database that was selected last.
-    pub fn selected(&self) -> Option<DbIndex> {
+    pub(crate) fn selected(&self) -> Option<DbIndex> {
         self.selected
     }
 
@@ -402,17 +402,17 @@ impl Propagation {
     }
 
     /// Continues from the offset at which an earlier process ended its append-only file.
-    pub fn resume(&mut self, PropagationOffset(offset): PropagationOffset) {
+    pub(crate) fn resume(&mut self, PropagationOffset(offset): PropagationOffset) {
         self.offset = self.offset.max(offset);
     }
 
     /// The commands buffered since this offset; None if some have already left the buffer.
-    pub fn since(&self, PropagationOffset(offset): PropagationOffset) -> Option<&[u8]> {
+    pub(crate) fn since(&self, PropagationOffset(offset): PropagationOffset) -> Option<&[u8]> {
         self.bytes.get(usize::try_from(offset.checked_sub(self.offset)?).ok()?..)
     }
 
     /// The commands of this turn. An open unit ends here, and its further commands form a new unit.
-    pub fn gathered(&mut self) -> Run<'_> {
+    pub(crate) fn gathered(&mut self) -> Run<'_> {
         if self.unit.is_some() {
             self.end_unit();
             self.unit = Some(Unit { start: 0, count: 0, selected: self.selected });
@@ -422,7 +422,7 @@ impl Propagation {
     }
 
     /// Clears the commands of this turn after the listeners got them.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.bytes.capacity() > BYTES_KEPT {
             (self.bytes, self.marks) = Default::default();
         }

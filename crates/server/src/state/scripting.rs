@@ -38,38 +38,38 @@ pub struct ScriptRequest {
 
 /// The rest of an EXEC that a script interrupted.
 #[derive(Clone, Debug, Default)]
-pub struct Remaining {
+pub(crate) struct Remaining {
     /// Commands that are not executed yet.
-    pub queue: std::collections::VecDeque<QueuedCommand>,
+    pub(crate) queue: std::collections::VecDeque<QueuedCommand>,
     /// The EXEC request as it was sent.
-    pub argv: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
     /// The command number of EXEC.
-    pub exec: Option<CommandId>,
+    pub(crate) exec: Option<CommandId>,
     /// Where the reply of EXEC begins in the client's output.
-    pub position: u64,
+    pub(crate) position: u64,
     /// When the first of its commands began.
-    pub begun_us: u64,
+    pub(crate) begun_us: u64,
 }
 
 /// The client's state before its script began, to be restored at the end.
 #[derive(Debug)]
-pub struct ClientBefore {
-    pub db: DbIndex,
-    pub proto: Proto,
-    pub flags: ClientFlags,
-    pub out: Output,
+pub(crate) struct ClientBefore {
+    pub(crate) db: DbIndex,
+    pub(crate) proto: Proto,
+    pub(crate) flags: ClientFlags,
+    pub(crate) out: Output,
 }
 
 /// State that is saved when a command starts, and is needed to complete the command after its script has finished.
 #[derive(Clone, Debug)]
 pub struct CallBefore {
-    pub id: CommandId,
+    pub(crate) id: CommandId,
     pub argv: Vec<Vec<u8>>,
-    pub db: DbIndex,
-    pub start_us: u64,
-    pub out_bytes: usize,
-    pub position: u64,
-    pub offset: PropagationOffset,
+    pub(crate) db: DbIndex,
+    pub(crate) start_us: u64,
+    pub(crate) out_bytes: usize,
+    pub(crate) position: u64,
+    pub(crate) offset: PropagationOffset,
 }
 
 /// The running script.
@@ -77,40 +77,40 @@ pub struct Running {
     /// The client's request.
     pub request: Box<ScriptRequest>,
     /// Its Lua state.
-    pub engine: Box<Engine>,
+    pub(crate) engine: Box<Engine>,
     /// The client that sent it.
     pub client: ClientId,
     /// The client's state before the script began.
-    pub before: ClientBefore,
+    pub(crate) before: ClientBefore,
     /// The frozen time that the script sees.
-    pub now: Now,
+    pub(crate) now: Now,
     /// When the script began, by the monotonic clock.
     pub started_us: u64,
     /// In a cluster, the slot of the script's first key.
-    pub slot: Option<Slot>,
+    pub(crate) slot: Option<Slot>,
     /// Is the script forbidden to write?
-    pub is_read_only: bool,
+    pub(crate) is_read_only: bool,
     /// Was memory exhausted when the script began?
-    pub is_out_of_memory: bool,
+    pub(crate) is_out_of_memory: bool,
     /// Whether the script has called a write command.
     pub has_written: bool,
     /// Whether the script has run long enough that other clients get BUSY errors.
-    pub is_slow: bool,
+    pub(crate) is_slow: bool,
     /// Why the script must end, if it was killed.
     pub killed: Option<&'static str>,
     /// Whether the Lua state has been notified of the kill. Its garbage collection may take a while, and runs in time
     /// slices like the script itself.
-    pub is_told: bool,
+    pub(crate) is_told: bool,
     /// What the Lua state does next.
-    pub step: Step,
+    pub(crate) step: Step,
     /// The command that runs the script. It completes when the script finishes.
     pub call: Option<CallBefore>,
     /// The rest of the transaction that the script belongs to.
-    pub remaining: Option<Remaining>,
+    pub(crate) remaining: Option<Remaining>,
     /// The propagation unit (atomic group of commands) that was open when the script was suspended.
-    pub unit: Option<Unit>,
+    pub(crate) unit: Option<Unit>,
     /// The latest commit epoch whose writes the script may have seen.
-    pub seen: CommitEpoch,
+    pub(crate) seen: CommitEpoch,
     /// Has the script's client disconnected?
     pub is_orphan: bool,
 }
@@ -133,7 +133,7 @@ pub struct Scripting {
     /// set.
     pub is_caller_read_only: bool,
     /// The default user's state of `math.random`, which continues from script to script.
-    pub random: Random,
+    pub(crate) random: Random,
     /// The number of scripts that were evicted from the cache.
     pub evicted_scripts: u64,
     pub(crate) users: ScriptUsers,
@@ -168,8 +168,8 @@ impl ScriptUsers {
 /// libraries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptMemory {
-    pub eval_vm: usize,
-    pub functions_vm: usize,
+    pub(crate) eval_vm: usize,
+    pub(crate) functions_vm: usize,
     pub eval: usize,
     pub functions: usize,
 }
@@ -181,7 +181,7 @@ const MEMORY_MAX: usize = 1 << 30;
 
 impl Scripting {
     /// The field that holds the Lua state of this kind.
-    pub fn engine(&mut self, kind: Kind) -> &mut Option<Box<Engine>> {
+    pub(crate) fn engine(&mut self, kind: Kind) -> &mut Option<Box<Engine>> {
         match kind {
             Kind::Eval => &mut self.eval,
             Kind::Functions => &mut self.functions,
@@ -246,7 +246,7 @@ impl Server {
     }
 
     /// See `Scripting::lua_engine`.
-    pub fn lua_engine(&mut self, kind: Kind) -> Option<&mut Engine> {
+    pub(crate) fn lua_engine(&mut self, kind: Kind) -> Option<&mut Engine> {
         self.scripting.lua_engine(kind, self.memory.process_limit)
     }
 }

@@ -43,58 +43,58 @@ pub enum Step<T> {
 
 /// A task that continues in later turns.
 pub struct Running {
-    pub task: Box<dyn Task>,
+    pub(crate) task: Box<dyn Task>,
     /// The client that is blocked until the task ends, and its command. None for the server's own task.
-    pub caller: Option<(ClientId, CommandId)>,
-    pub proto: Proto,
-    pub out: Output,
+    pub(crate) caller: Option<(ClientId, CommandId)>,
+    pub(crate) proto: Proto,
+    pub(crate) out: Output,
     /// When the waiting task is woken. None while the task is in `Search::runnable`.
-    pub wakes_at: Option<MonoTime>,
+    pub(crate) wakes_at: Option<MonoTime>,
     /// The memory of a query, including `out`.
-    pub charge: Charge,
+    pub(crate) charge: Charge,
 }
 
 /// The unread rows of an FT.AGGREGATE WITHCURSOR.
 pub struct Cursor {
-    pub rows: Box<aggregate::Merger>,
-    pub index: Vec<u8>,
+    pub(crate) rows: Box<aggregate::Merger>,
+    pub(crate) index: Vec<u8>,
     /// The `LiveIndex::id` when the query began. None on a node without slots that lacks the index.
-    pub index_id: Option<u64>,
-    pub user: Vec<u8>,
-    pub idle_us_max: u64,
-    pub used_at: MonoTime,
-    pub charge: Charge,
+    pub(crate) index_id: Option<u64>,
+    pub(crate) user: Vec<u8>,
+    pub(crate) idle_us_max: u64,
+    pub(crate) used_at: MonoTime,
+    pub(crate) charge: Charge,
 }
 
 /// The cell that receives another node's reply: its payload, or its error line.
 pub(crate) type Inbox = Rc<RefCell<Option<Result<Vec<u8>, String>>>>;
 
 /// A connection to the client port of another master.
-pub struct Link {
-    pub node: NodeId,
+pub(crate) struct Link {
+    pub(crate) node: NodeId,
     /// The credentials that the link was opened with. After they change, the link gets no new requests and becomes
     /// idle.
-    pub masteruser: Vec<u8>,
-    pub masterauth: Vec<u8>,
+    pub(crate) masteruser: Vec<u8>,
+    pub(crate) masterauth: Vec<u8>,
     /// Requests that wait for the connection to open. None once it is open.
-    pub unsent: Option<Vec<u8>>,
-    pub received: Vec<u8>,
+    pub(crate) unsent: Option<Vec<u8>>,
+    pub(crate) received: Vec<u8>,
     /// The memory of `received`.
-    pub charge: Charge,
+    pub(crate) charge: Charge,
     /// For each request in flight, its task and inbox. None for AUTH.
-    pub awaited: VecDeque<Option<(u64, Inbox)>>,
-    pub active_at: MonoTime,
+    pub(crate) awaited: VecDeque<Option<(u64, Inbox)>>,
+    pub(crate) active_at: MonoTime,
 }
 
 /// Postpones the commands that move keys or slots away until this value is dropped.
-pub struct MigrationHold {
+pub(crate) struct MigrationHold {
     _token: Rc<()>,
 }
 
 /// The migration holds of running queries. A migration command waits only for the holds that exist when it arrives, so
 /// it cannot starve.
 #[derive(Default)]
-pub struct MigrationHolds {
+pub(crate) struct MigrationHolds {
     all: Vec<Weak<()>>,
     /// The holds that postponed commands wait for.
     awaited: Vec<Weak<()>>,
@@ -107,33 +107,33 @@ pub struct MigrationHolds {
 #[derive(Default)]
 pub struct Search {
     pub(crate) tasks: BTreeMap<u64, Running>,
-    pub runnable: VecDeque<u64>,
-    pub timers: BTreeSet<(MonoTime, u64)>,
+    pub(crate) runnable: VecDeque<u64>,
+    pub(crate) timers: BTreeSet<(MonoTime, u64)>,
     /// The number of the task whose step is running.
-    pub current: u64,
+    pub(crate) current: u64,
     pub(crate) cursors: BTreeMap<u64, Cursor>,
     /// The IDs of the cursors that have left `cursors` while a page is written. Each is in use until its page is dropped.
     pub(crate) busy_cursor_ids: Vec<Weak<u64>>,
-    pub links: BTreeMap<u64, Link>,
+    pub(crate) links: BTreeMap<u64, Link>,
     /// The task that last compared the catalogs of all masters in the background, and when it began.
-    pub last_sync: (u64, MonoTime),
+    pub(crate) last_sync: (u64, MonoTime),
     /// Are backfills paused, because eviction could not bring memory below `maxmemory`?
-    pub lacks_memory: bool,
+    pub(crate) lacks_memory: bool,
     /// By how many bytes the running step has grown the indexes.
-    pub indexed_bytes: i64,
+    pub(crate) indexed_bytes: i64,
     pub(crate) holds: MigrationHolds,
     last_number: u64,
 }
 
 impl Search {
     /// Allocates a new number for a task or a link.
-    pub fn next_number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
     /// Lets a waiting task continue.
-    pub fn wake(&mut self, number: u64) {
+    pub(crate) fn wake(&mut self, number: u64) {
         if let Some(at) = self.tasks.get_mut(&number).and_then(|running| running.wakes_at.take()) {
             self.timers.remove(&(at, number));
             self.runnable.push_back(number);
@@ -150,14 +150,14 @@ impl Search {
 
 impl Cursor {
     /// Whether the cursor's index has been dropped or flushed.
-    pub fn is_stale(&self, indexes: &Indexes) -> bool {
+    pub(crate) fn is_stale(&self, indexes: &Indexes) -> bool {
         self.index_id.is_some() && self.index_id != indexes.id_of(&self.index)
     }
 }
 
 impl MigrationHolds {
     /// Acquires a hold. The gates check for holds only after the next `Server::update_write_restrictions`.
-    pub fn acquire(&mut self) -> MigrationHold {
+    pub(crate) fn acquire(&mut self) -> MigrationHold {
         let token = Rc::new(());
         self.all.push(Rc::downgrade(&token));
         MigrationHold { _token: token }

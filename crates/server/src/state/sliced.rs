@@ -66,7 +66,7 @@ pub struct SlicedReplies(Rc<RefCell<VecDeque<Rc<RefCell<Task>>>>>);
 
 /// A reply that is being serialized.
 pub struct Task {
-    pub call: Call,
+    pub(crate) call: Call,
     /// None once the reply is complete or abandoned.
     source: Option<SlicedReply>,
     proto: Proto,
@@ -76,7 +76,7 @@ pub struct Task {
     /// The memory of `slices`.
     allocated_bytes: usize,
     /// Bytes of all slices so far.
-    pub total_bytes: usize,
+    pub(crate) total_bytes: usize,
     /// The bytes of the snapshot that count toward the client's limits.
     snapshot_bytes: usize,
     /// The memory of the snapshot that the keyspace no longer shares.
@@ -89,14 +89,14 @@ pub struct Task {
 }
 
 /// The call that a task completes, for statistics and logs.
-pub struct Call {
-    pub client: ClientId,
-    pub command: CommandId,
-    pub db: DbIndex,
-    pub argv: Texts,
+pub(crate) struct Call {
+    pub(crate) client: ClientId,
+    pub(crate) command: CommandId,
+    pub(crate) db: DbIndex,
+    pub(crate) argv: Texts,
     /// The microseconds spent in the handler. `sliced_us` is the time spent in slices.
-    pub handler_us: u64,
-    pub sliced_us: u64,
+    pub(crate) handler_us: u64,
+    pub(crate) sliced_us: u64,
 }
 
 /// The position of a task's reply in the client's output.
@@ -177,7 +177,7 @@ impl SlicedReplies {
     }
 
     /// The task that has waited longest.
-    pub fn pop(&self) -> Option<Rc<RefCell<Task>>> {
+    pub(crate) fn pop(&self) -> Option<Rc<RefCell<Task>>> {
         self.0.borrow_mut().pop_front().inspect(|task| task.borrow_mut().is_queued = false)
     }
 }

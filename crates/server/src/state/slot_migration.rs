@@ -106,7 +106,7 @@ pub struct SlotMigration {
     /// How often the task was restarted, if this server received the CLUSTER MIGRATION IMPORT.
     pub retries: Option<u32>,
     /// The time in `ended`, but by the monotonic clock.
-    pub ended_at: MonoTime,
+    pub(crate) ended_at: MonoTime,
 }
 
 impl SlotMigration {
@@ -123,14 +123,14 @@ impl SlotMigration {
 
 /// Buffered commands, with the SELECTs between them.
 #[derive(Debug, Default)]
-pub struct Commands {
+pub(crate) struct Commands {
     bytes: Vec<u8>,
     selected: Option<DbIndex>,
 }
 
 impl Commands {
     /// Adds a command, as RESP.
-    pub fn push(&mut self, db: DbIndex, command: &[u8]) {
+    pub(crate) fn push(&mut self, db: DbIndex, command: &[u8]) {
         if self.selected != Some(db) {
             self.selected = Some(db);
             write_request(&mut self.bytes, &[b"SELECT", db.0.to_string().as_bytes()]);
@@ -139,72 +139,72 @@ impl Commands {
     }
 
     /// Takes the buffer. The next command is preceded by a SELECT.
-    pub fn take(&mut self) -> Vec<u8> {
+    pub(crate) fn take(&mut self) -> Vec<u8> {
         self.bytes.shrink_to_fit();
         std::mem::take(self).bytes
     }
 
     /// Number of bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Is the buffer empty?
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 }
 
 /// The connections over which a Redis 8 node pulls slots from this node.
-pub struct Puller {
+pub(crate) struct Puller {
     /// The connection that carries writes made to the slots after their keys were sent.
-    pub stream: ClientId,
+    pub(crate) stream: ClientId,
     /// The connection that carries the keys. None after the last key is sent.
-    pub keys: Option<ClientId>,
+    pub(crate) keys: Option<ClientId>,
 }
 
 /// A migration to another master.
 pub struct Export {
     pub about: SlotMigration,
     /// The target's connections if it pulls the slots. None if this server has opened a link and pushes them.
-    pub puller: Option<Puller>,
+    pub(crate) puller: Option<Puller>,
     /// The pseudo-client that represents the outgoing link in CLIENT LIST.
     pub client: Option<ClientId>,
     /// Outstanding status replies: to AUTH, if there is a password, and to the request that starts the migration.
-    pub replies_due: usize,
+    pub(crate) replies_due: usize,
     /// The bytes of a partially received reply.
-    pub line: Vec<u8>,
+    pub(crate) line: Vec<u8>,
     /// Requests received from the target.
-    pub requests: Stream,
+    pub(crate) requests: Stream,
     /// Slots that remain to be scanned, in reverse order.
-    pub to_walk: Vec<Slot>,
-    pub walking: Option<Slot>,
+    pub(crate) to_walk: Vec<Slot>,
+    pub(crate) walking: Option<Slot>,
     /// Slots that have been scanned. Writes to them are forwarded.
-    pub walked: SlotSet,
+    pub(crate) walked: SlotSet,
     /// Writes to the slot being scanned, since its scan began.
-    pub held: Commands,
+    pub(crate) held: Commands,
     /// Encodes keys as commands, until all are encoded.
-    pub encoder: Option<SlotStream>,
+    pub(crate) encoder: Option<SlotStream>,
     /// Writes to scanned slots since commands were last passed to the encoder.
-    pub tail: Commands,
+    pub(crate) tail: Commands,
     /// Output queued for the link.
-    pub outbox: VecDeque<Vec<u8>>,
-    pub outbox_bytes: usize,
+    pub(crate) outbox: VecDeque<Vec<u8>>,
+    pub(crate) outbox_bytes: usize,
     /// Does the outbox end within a command?
-    pub is_within_command: bool,
+    pub(crate) is_within_command: bool,
     /// Bytes that were passed to the link but are not sent yet.
-    pub unsent: usize,
+    pub(crate) unsent: usize,
     /// When the target was last heard from.
-    pub heard_at: MonoTime,
-    pub told_at: MonoTime,
+    pub(crate) heard_at: MonoTime,
+    pub(crate) told_at: MonoTime,
     /// When the target requested the write pause.
-    pub asked_at: Option<MonoTime>,
+    pub(crate) asked_at: Option<MonoTime>,
     /// Since when writes to the slots are paused.
-    pub paused_at: Option<MonoTime>,
+    pub(crate) paused_at: Option<MonoTime>,
     /// Since when the target may take the slots: the timeout of the write pause restarts then.
-    pub granted_at: Option<MonoTime>,
+    pub(crate) granted_at: Option<MonoTime>,
     /// When other nodes were asked whether the target has taken the slots.
-    pub others_asked_at: Option<MonoTime>,
+    pub(crate) others_asked_at: Option<MonoTime>,
     /// Whether the transfer of ownership is decided through the in-sync records of the two shards, instead of by a
     /// grant from the source.
     pub is_offered: bool,
@@ -221,31 +221,31 @@ impl Export {
 pub struct Import {
     pub about: SlotMigration,
     /// The connection from the source; none on a replica of the target.
-    pub client: Option<ClientId>,
-    pub heard_at: MonoTime,
-    pub told_at: MonoTime,
+    pub(crate) client: Option<ClientId>,
+    pub(crate) heard_at: MonoTime,
+    pub(crate) told_at: MonoTime,
     /// When the snapshot was loaded, and the propagation offset that a replica must reach to have it too.
-    pub loaded: Option<(MonoTime, PropagationOffset)>,
+    pub(crate) loaded: Option<(MonoTime, PropagationOffset)>,
     /// When all keys had arrived, with the commit epoch and the propagation offset at which they are durable.
-    pub complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
+    pub(crate) complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
     /// When the source was asked for the slots. For a Redis 8 source, the earliest time at which it can have paused.
-    pub asked_at: Option<MonoTime>,
+    pub(crate) asked_at: Option<MonoTime>,
     /// The links to the source if it is a Redis 8 node. `client` represents them.
-    pub fetch: Option<Fetch>,
+    pub(crate) fetch: Option<Fetch>,
 }
 
 /// The links to a node of Redis 8 from which slots are pulled.
-pub struct Fetch {
-    pub from: NodeKey,
+pub(crate) struct Fetch {
+    pub(crate) from: NodeKey,
     /// Carries the writes to the slots, which are executed after the last key.
-    pub writes: FetchLink,
+    pub(crate) writes: FetchLink,
     /// Carries the keys.
-    pub keys: Option<FetchLink>,
-    pub has_all_keys: bool,
+    pub(crate) keys: Option<FetchLink>,
+    pub(crate) has_all_keys: bool,
     /// The bytes received on the `writes` link after its last reply.
-    pub received: u64,
+    pub(crate) received: u64,
     /// When these bytes were last acknowledged to the source.
-    pub told_at: Option<MonoTime>,
+    pub(crate) told_at: Option<MonoTime>,
 }
 
 /// A request that checks whether a Redis 8 source has paused writes yet.
@@ -257,21 +257,21 @@ pub(crate) struct PauseProbe {
 }
 
 /// One of the links of a `Fetch`.
-pub struct FetchLink {
-    pub number: u64,
+pub(crate) struct FetchLink {
+    pub(crate) number: u64,
     /// Unsent requests. Each waits for the previous reply, because the source sends some replies out of order.
-    pub requests: VecDeque<Vec<u8>>,
-    pub replies_due: usize,
-    pub line: Vec<u8>,
+    pub(crate) requests: VecDeque<Vec<u8>>,
+    pub(crate) replies_due: usize,
+    pub(crate) line: Vec<u8>,
     /// The writes that the source sends after its replies.
-    pub stream: Stream,
+    pub(crate) stream: Stream,
     /// Has the source closed the link? Commands already received are still executed.
-    pub is_closed: bool,
+    pub(crate) is_closed: bool,
 }
 
 impl FetchLink {
     /// A link that is not open yet.
-    pub fn new(number: u64) -> FetchLink {
+    pub(crate) fn new(number: u64) -> FetchLink {
         FetchLink {
             number,
             requests: VecDeque::new(),
@@ -286,21 +286,21 @@ impl FetchLink {
 /// A request to another master to start a migration to this node (CLUSTER MIGRATION IMPORT).
 pub struct Pull {
     pub about: SlotMigration,
-    pub replies_due: usize,
-    pub line: Vec<u8>,
-    pub begun_at: MonoTime,
+    pub(crate) replies_due: usize,
+    pub(crate) line: Vec<u8>,
+    pub(crate) begun_at: MonoTime,
 }
 
 /// Statistics on the deletion of keys in slots that other nodes own.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Trim {
+pub(crate) struct Trim {
     /// The number of keys when the deletion began. `trimmed` is the number deleted since.
-    pub keys: u64,
-    pub trimmed: u64,
-    pub started: u64,
-    pub completed: u64,
+    pub(crate) keys: u64,
+    pub(crate) trimmed: u64,
+    pub(crate) started: u64,
+    pub(crate) completed: u64,
     /// Deletions cancelled because this server became a replica.
-    pub cancelled: u64,
+    pub(crate) cancelled: u64,
 }
 
 /// All migrations. The numbers of migrations and links are never reused.
@@ -322,30 +322,30 @@ pub struct SlotMigrations {
     /// A client, and the name for the next migration that it starts.
     pub next_name: Option<(ClientId, NodeId)>,
     /// Connections from Redis 8 nodes, with their node IDs.
-    pub pullers: BTreeMap<ClientId, NodeId>,
+    pub(crate) pullers: BTreeMap<ClientId, NodeId>,
     /// Finished migrations, newest first.
-    pub ended: VecDeque<SlotMigration>,
+    pub(crate) ended: VecDeque<SlotMigration>,
     /// The number of finished exports, by the name of their final state.
     pub ended_exports: BTreeMap<&'static str, u64>,
     /// The database that is selected in the stream of propagated writes. Maintained only while there are exports.
-    pub selected: DbIndex,
+    pub(crate) selected: DbIndex,
     /// Slots of other nodes whose keys are still to be deleted here.
     pub leftovers: SlotSet,
     pub has_leftovers: bool,
-    pub trim: Trim,
+    pub(crate) trim: Trim,
     /// Are clients waiting to write to a slot whose ownership is being transferred?
-    pub holds_clients: bool,
+    pub(crate) holds_clients: bool,
     /// The number of keyspace flushes already handled.
-    pub flushes_seen: u64,
+    pub(crate) flushes_seen: u64,
     /// A test switch that DEBUG SLOTMIGRATION sets.
     pub prevent_pause: bool,
     pub prevent_failover: bool,
-    pub last_number: u64,
+    pub(crate) last_number: u64,
 }
 
 impl SlotMigrations {
     /// Allocates a new number for a migration.
-    pub fn next_number(&mut self) -> u64 {
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
@@ -385,7 +385,7 @@ impl SlotMigrations {
     }
 
     /// Bytes that wait to be sent. They are not part of the dataset.
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.exports.values().map(Export::waiting_bytes).sum()
     }
 

@@ -31,7 +31,7 @@ pub struct SyncReplication {
     pub(crate) follower: Follower,
     pub(crate) admission: Admission,
     pub status: Status,
-    pub logged_status: Status,
+    pub(crate) logged_status: Status,
     /// The last epoch that every member of the in-sync set has acknowledged. None while replies do not wait for
     /// replicas.
     pub(crate) committed_epoch: Option<CommitEpoch>,
@@ -62,9 +62,9 @@ pub struct SyncReplication {
     pub awaits_nodes_conf: bool,
     pub(crate) transfers: Transfers,
     /// The connections on which sentinels have voted.
-    pub voter_clients: BTreeSet<ClientId>,
+    pub(crate) voter_clients: BTreeSet<ClientId>,
     /// Shards that have no known node, each with the time since which that has been the case.
-    pub orphans: BTreeMap<String, MonoTime>,
+    pub(crate) orphans: BTreeMap<String, MonoTime>,
     pub(crate) timers: Timers,
     pub(crate) stats: Stats,
 }
@@ -86,7 +86,7 @@ pub struct Saving {
     pub(crate) claims: VecDeque<VersionClaim>,
     pub(crate) outbox: VecDeque<QueuedMessage>,
     pub(crate) next_mark: Option<PendingMark>,
-    pub marked_at: MonoTime,
+    pub(crate) marked_at: MonoTime,
 }
 
 /// What one version of the state file claims about this node's data.
@@ -121,7 +121,7 @@ pub(crate) enum DataClaim {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Recipient {
+pub(crate) enum Recipient {
     /// The voters, and every node that lacks the newest in-sync record.
     Voters,
     /// A node of the cluster, by its id.
@@ -179,17 +179,17 @@ pub enum State {
 
 /// The changes of slot ownership that are in progress.
 #[derive(Debug, Default)]
-pub struct Transfers {
+pub(crate) struct Transfers {
     /// The newest committed record of each shard that has a transfer with this one.
     pub(crate) announced: BTreeMap<String, Record>,
     /// Imports by name, each with the epoch in which its keys became visible. That epoch must commit before this shard
     /// takes the slots.
     pub(crate) finishing: BTreeMap<String, CommitEpoch>,
     /// Whether the committed record listed any slots as taken over in the previous step.
-    pub had_taken: bool,
-    pub frozen_since: Option<MonoTime>,
+    pub(crate) had_taken: bool,
+    pub(crate) frozen_since: Option<MonoTime>,
     /// Slots of a key-by-key migration that this master is to offer, each with the target's shard.
-    pub requested: BTreeMap<Slot, String>,
+    pub(crate) requested: BTreeMap<Slot, String>,
     pub(crate) waits: Vec<SlotWait>,
 }
 
@@ -204,10 +204,10 @@ pub(crate) struct SlotWait {
 }
 
 #[derive(Debug, Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     pub(crate) step_at: MonoTime,
     pub(crate) stepped_at: MonoTime,
-    pub heartbeat_at: MonoTime,
+    pub(crate) heartbeat_at: MonoTime,
     pub(crate) link_request_at: MonoTime,
     /// When a promotable member of the in-sync set last asked for a sync, or the voter register last changed.
     pub(crate) member_seen_at: MonoTime,

@@ -16,9 +16,9 @@ pub struct CommandId(pub u16);
 #[derive(Clone, Debug, Default)]
 pub struct CommandStats {
     pub calls: u64,
-    pub usec: u64,
-    pub rejected_calls: u64,
-    pub failed_calls: u64,
+    pub(crate) usec: u64,
+    pub(crate) rejected_calls: u64,
+    pub(crate) failed_calls: u64,
     /// Durations in nanoseconds, if latency-tracking is on.
     pub histogram: Option<Box<Histogram>>,
 }
@@ -52,7 +52,7 @@ pub struct CommandEntry {
     /// The declaration.
     pub command: &'static Command,
     /// Where the command's keys are.
-    pub key_place: KeyPlace,
+    pub(crate) key_place: KeyPlace,
     /// Where the proxy port sends the command.
     pub(crate) route: Route,
     pub(crate) is_audited: bool,

@@ -39,11 +39,11 @@ struct Request {
 /// A reply that a worker has computed.
 pub struct Found {
     /// The client that waits for the reply.
-    pub client: ClientId,
+    pub(crate) client: ClientId,
     /// The number that `LongWorks::begin` gave the work.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The bytes to send.
-    pub reply: Vec<u8>,
+    pub(crate) reply: Vec<u8>,
     worker: Option<usize>,
 }
 
@@ -67,7 +67,7 @@ impl LongWorks {
     ///
     /// # Errors
     /// Returns the work if no thread can be started.
-    pub fn begin(
+    pub(crate) fn begin(
         &mut self,
         host: &mut dyn Host,
         client: ClientId,
@@ -88,7 +88,7 @@ impl LongWorks {
     }
 
     /// Makes `poll` report an empty result for work that no thread has taken.
-    pub fn skip(&mut self, client: ClientId) {
+    pub(crate) fn skip(&mut self, client: ClientId) {
         self.begun += 1;
         let found = Found { client, number: self.begun, reply: Vec::new(), worker: None };
         // This cannot fail, because the receiver is stored with the sender.
@@ -110,7 +110,7 @@ impl LongWorks {
     }
 
     /// The next completed reply.
-    pub fn poll(&mut self) -> Option<Found> {
+    pub(crate) fn poll(&mut self) -> Option<Found> {
         let (_, found) = self.found.as_ref()?;
         if !self.is_busy() {
             return None;

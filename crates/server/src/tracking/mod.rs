@@ -65,9 +65,9 @@ pub struct Tracking {
     /// Has a reader disconnected since the last sweep began?
     needs_sweep: bool,
     /// The number of clients that have tracking enabled.
-    pub clients: usize,
+    pub(crate) clients: usize,
     /// The number of connected clients that have ever enabled tracking.
-    pub readers: usize,
+    pub(crate) readers: usize,
 }
 
 impl Tracking {
@@ -89,18 +89,18 @@ impl Tracking {
     }
 
     /// Does any client need invalidations?
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.clients > 0 || !self.keys.is_empty()
     }
 
     /// Returns the number of tracked keys, the number of pairs of key and reader, and the number of prefixes.
-    pub fn counts(&self) -> (usize, usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize, usize) {
         (self.keys.len(), self.items, self.prefixes.len())
     }
 
     /// An estimate of the memory of the table.
     #[inline]
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         /// The memory of a B-tree entry at the typical fill factor of two thirds, plus the smallest list of readers.
         const KEY_BYTES: usize = 128;
         self.keys.len() * KEY_BYTES + self.key_bytes + (self.items - self.keys.len()) * 12
@@ -110,13 +110,9 @@ impl Tracking {
         (self.seed.hash(key), key.to_vec())
     }
 
-    /// Notes that a client has read a key.
-    pub fn note_read(&mut self, key: &[u8], reader: Reader) {
-        self.note_read_and_prune(key, reader, |_| true);
-    }
-
-    /// Like `note_read`, but removes disconnected clients from the key's list of readers before that list has to grow.
-    pub(crate) fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
+    /// Notes that a client has read a key. Disconnected clients are removed from the key's list of readers before
+    /// that list has to grow.
+    pub(crate) fn note_read(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
         let place = self.sort_key(key);
         let readers = self.keys.entry(place).or_default();
         if readers.is_empty() {
@@ -191,7 +187,7 @@ impl Tracking {
     }
 
     /// Removes all keys, and returns them to be freed on another thread.
-    pub fn take_keys(&mut self) -> Keys {
+    pub(crate) fn take_keys(&mut self) -> Keys {
         self.items = 0;
         self.key_bytes = 0;
         std::mem::take(&mut self.keys)
@@ -265,10 +261,10 @@ mod tests {
     #[test]
     fn each_reader_is_invalidated_once() {
         let mut tracking = Tracking::new(1);
-        tracking.note_read(b"a", 1);
-        tracking.note_read(b"a", 2);
-        tracking.note_read(b"a", 1);
-        tracking.note_read(b"b", 1);
+        tracking.note_read(b"a", 1, |_| true);
+        tracking.note_read(b"a", 2, |_| true);
+        tracking.note_read(b"a", 1, |_| true);
+        tracking.note_read(b"b", 1, |_| true);
         assert_eq!(tracking.counts(), (2, 3, 0));
         assert_eq!(tracking.take_readers(b"a"), [1, 2]);
         assert!(tracking.take_readers(b"a").is_empty() && tracking.take_readers(b"c").is_empty());
@@ -279,8 +275,8 @@ mod tests {
     fn a_sweep_removes_only_disconnected_readers_and_then_rests() {
         let mut tracking = Tracking::new(1);
         for number in 0..1000u64 {
-            tracking.note_read(&number.to_be_bytes(), number % 3);
-            tracking.note_read(&number.to_be_bytes(), 3);
+            tracking.note_read(&number.to_be_bytes(), number % 3, |_| true);
+            tracking.note_read(&number.to_be_bytes(), 3, |_| true);
         }
         assert!(!tracking.wants_sweep());
         tracking.note_departure();
@@ -299,7 +295,7 @@ mod tests {
     fn tracked_keys_beyond_the_limit_are_evicted_at_random() {
         let (mut tracking, mut rng) = (Tracking::new(1), Rng::new(5));
         for number in 0..1000u32 {
-            tracking.note_read(format!("key:{number:04}").as_bytes(), 7);
+            tracking.note_read(format!("key:{number:04}").as_bytes(), 7, |_| true);
         }
         let mut gone = Vec::new();
         while let Some((key, readers)) = tracking.take_any_beyond(500, &mut rng) {

@@ -49,14 +49,14 @@ pub struct Layout<'a> {
 
 /// The outage that the loss of one host or zone would cause.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outage<'a> {
+pub(crate) struct Outage<'a> {
     /// The name of the host or zone.
-    pub lost: &'a str,
-    pub remaining_masters: usize,
+    pub(crate) lost: &'a str,
+    pub(crate) remaining_masters: usize,
     /// The remaining masters are no majority, so the whole cluster stops.
-    pub stops_cluster: bool,
+    pub(crate) stops_cluster: bool,
     /// The indexes of the shards that keep neither their master nor a candidate.
-    pub shards: Vec<usize>,
+    pub(crate) shards: Vec<usize>,
 }
 
 /// Ranks layouts; less is better. Hosts come first, because they fail more often than zones.
@@ -82,7 +82,7 @@ impl Domain {
     }
 
     /// The name of the server's host or zone. Empty if unknown.
-    pub fn of<'a>(self, server: &Server<'a>) -> &'a str {
+    pub(crate) fn of<'a>(self, server: &Server<'a>) -> &'a str {
         match self {
             Domain::Host => server.host,
             Domain::Zone => server.zone,
@@ -149,7 +149,7 @@ impl<'a> Layout<'a> {
         (stops_cluster || !shards.is_empty()).then_some(Outage { lost, remaining_masters, stops_cluster, shards })
     }
 
-    pub fn survives(&self, domain: Domain) -> bool {
+    pub(crate) fn survives(&self, domain: Domain) -> bool {
         self.outages(domain).is_empty()
     }
 

@@ -16,11 +16,7 @@ use crate::config::{Config, DIRECTIVES, Origin};
 ///
 /// # Errors
 /// If the old content is not a valid configuration, or TOML cannot represent a value.
-pub fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent) -> Result<Vec<u8>, String> {
-    rewrite_with_plan(&RewritePlan::default(), old, config, owned, extent)
-}
-
-pub(crate) fn rewrite_with_plan(
+pub(crate) fn rewrite(
     plan: &RewritePlan,
     old: &[u8],
     config: &Config,
@@ -193,10 +189,11 @@ mod tests {
     fn rewritten(old: &str, change: impl Fn(&mut Config), extent: Extent) -> String {
         let mut config = loaded(old);
         change(&mut config);
-        let new = rewrite(old.as_bytes(), &config, &[], extent).expect("a file that can be written");
+        let new =
+            rewrite(&RewritePlan::default(), old.as_bytes(), &config, &[], extent).expect("a file that can be written");
         let new = String::from_utf8(new).expect("UTF-8");
         assert_eq!(loaded(&new), config, "{new}");
-        let again = rewrite(new.as_bytes(), &config, &[], extent);
+        let again = rewrite(&RewritePlan::default(), new.as_bytes(), &config, &[], extent);
         assert_eq!(again.as_deref(), Ok(new.as_bytes()), "a rewritten file is not changed again");
         new
     }
@@ -264,7 +261,8 @@ mod tests {
             key: |_| 0,
         };
         let write = |old: &str, lines: &[&[u8]]| {
-            let new = rewrite(old.as_bytes(), &Config::default(), &[users(lines)], Extent::Needed);
+            let new =
+                rewrite(&RewritePlan::default(), old.as_bytes(), &Config::default(), &[users(lines)], Extent::Needed);
             String::from_utf8(new.expect("a file that can be written")).expect("UTF-8")
         };
         let old = "user = [\"bob on\"] # who\n";
@@ -279,7 +277,7 @@ mod tests {
 
     #[test]
     fn values_that_toml_cannot_represent_are_refused() {
-        let write = |old: &[u8], config: &Config| rewrite(old, config, &[], Extent::Needed);
+        let write = |old: &[u8], config: &Config| rewrite(&RewritePlan::default(), old, config, &[], Extent::Needed);
         let config = Config { requirepass: Text(vec![0xff]), ..Config::default() };
         assert_eq!(write(b"", &config), Err("the value of requirepass is not UTF-8".to_owned()));
         assert!(write(b"port = 1\nport 2", &Config::default()).is_err_and(|why| why.starts_with("line 2: ")));

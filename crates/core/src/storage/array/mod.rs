@@ -287,12 +287,12 @@ impl Array {
     }
 
     /// The approximate number of allocations that dropping the array frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         self.slices.len() * 2 + self.long as usize
     }
 
     /// The total size of all allocations. It is exact for an array with few slices, and estimated otherwise.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 

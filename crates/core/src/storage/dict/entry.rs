@@ -33,11 +33,11 @@ pub struct FieldRef<'a> {
 
 /// An entry to be packed.
 pub(crate) struct Parts<'a> {
-    pub field: &'a [u8],
-    pub value: &'a [u8],
-    pub expire_at: Option<i64>,
+    pub(crate) field: &'a [u8],
+    pub(crate) value: &'a [u8],
+    pub(crate) expire_at: Option<i64>,
     /// Whether the entry is stored out of line.
-    pub is_large: bool,
+    pub(crate) is_large: bool,
 }
 
 impl Parts<'_> {

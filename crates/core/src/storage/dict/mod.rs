@@ -60,7 +60,7 @@ impl Dict {
     }
 
     /// Is there no field?
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -85,7 +85,7 @@ impl Dict {
 
     /// Is there such a field?
     #[inline]
-    pub fn contains(&self, field: &[u8]) -> bool {
+    pub(crate) fn contains(&self, field: &[u8]) -> bool {
         let hash = self.seed.hash(field);
         self.directory.segment(hash).find(hash, field).is_some()
     }
@@ -96,7 +96,7 @@ impl Dict {
         let expire_at = expire_at.map(|at| at.max(EXPIRY_MIN));
         let mut role = if self.directory.has_one_segment() { Role::Only } else { Role::Ordinary };
         loop {
-            match self.directory.segment_mut(hash).upsert_as(role, hash, FieldRef { field, value, expire_at }) {
+            match self.directory.segment_mut(hash).upsert(role, hash, FieldRef { field, value, expire_at }) {
                 Upsert::Added => {
                     self.directory.adjust(hash, 1);
                     self.move_due(hash, None, expire_at);
@@ -112,7 +112,7 @@ impl Dict {
     }
 
     /// Gives the field another expiry, or none. False if there is no such field.
-    pub fn set_expire(&mut self, field: &[u8], expire_at: Option<i64>) -> bool {
+    pub(crate) fn set_expire(&mut self, field: &[u8], expire_at: Option<i64>) -> bool {
         let hash = self.seed.hash(field);
         let expire_at = expire_at.map(|at| at.max(EXPIRY_MIN));
         let Some(old) = self.get(field).map(|entry| entry.expire_at) else { return false };
@@ -185,12 +185,9 @@ impl Dict {
     ///
     /// The cursor is a position in the order of hashes: their 48 leading bits. All fields of smaller positions have
     /// been visited. Splits and merges move fields between segments but never change a position.
+    ///
+    /// Clients see only the leading bits of a position (`storage::cursor`).
     pub fn scan(&self, cursor: u64, count: usize, visit: impl FnMut(FieldRef<'_>)) -> u64 {
-        self.scan_aligned(cursor, count, 0, visit)
-    }
-
-    /// Like `scan`, with the cursors that clients see (`storage::cursor`): the leading bits of a position.
-    pub fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(FieldRef<'_>)) -> u64 {
         const SHIFT: u32 = DEPTH_MAX - SHORT_CURSOR_BITS;
         let position = if is_short(cursor) { cursor << SHIFT } else { cursor };
         self.scan_aligned(position, count, (1 << SHIFT) - 1, visit) >> SHIFT
@@ -269,7 +266,7 @@ impl Dict {
 
     /// Removes up to `limit` fields whose expiry is `now` or earlier, in order of time, passing each to `visit`.
     /// Returns how many were removed: less than `limit` means that no more are due.
-    pub fn pop_due(&mut self, now: i64, limit: usize, mut visit: impl FnMut(FieldRef<'_>)) -> usize {
+    pub(crate) fn pop_due(&mut self, now: i64, limit: usize, mut visit: impl FnMut(FieldRef<'_>)) -> usize {
         let mut popped = 0;
         while popped < limit {
             let Some(due) = &mut self.due else { break };

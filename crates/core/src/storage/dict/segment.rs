@@ -20,13 +20,13 @@ use crate::storage::segment_view::{self, HEAD, Layout, put_u16, set_count, set_e
 
 /// The maximum length of a segment's hash prefix, and the width of a scan cursor, in bits. The hash is keyed, so a
 /// client cannot make more than a few fields collide in this many bits.
-pub const DEPTH_MAX: u32 = 48;
+pub(crate) const DEPTH_MAX: u32 = 48;
 
 /// The maximum number of entries in a segment, unless it has the maximum depth.
 pub(crate) const ENTRIES_MAX: usize = 64;
 
 /// The maximum combined length of a field and its value that are stored inline in a segment.
-pub const INLINE_MAX: usize = 512;
+pub(crate) const INLINE_MAX: usize = 512;
 
 const BYTES_MAX: usize = 4096 - 8;
 /// The minimum number of slots. Tags are read sixteen bytes at a time, and with this many slots the last read stays
@@ -44,7 +44,7 @@ const _: () = assert!(ENTRIES_MAX >= SLOTS_MIN && BYTES_MAX < u16::MAX as usize)
 
 /// What `DictSegment::upsert` did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Upsert {
+pub(crate) enum Upsert {
     /// The field is new.
     Added,
     /// The field already existed, with this expiry.
@@ -71,7 +71,7 @@ impl Role {
 
 /// The packed entries; see the module documentation.
 #[derive(Clone)]
-pub struct DictSegment {
+pub(crate) struct DictSegment {
     block: Block<Entries>,
 }
 
@@ -118,7 +118,7 @@ impl Segment for DictSegment {
 
 impl DictSegment {
     /// A segment without entries.
-    pub fn new() -> DictSegment {
+    pub(crate) fn new() -> DictSegment {
         DictSegment::with_capacity(0, 0, SLACK)
     }
 
@@ -152,7 +152,7 @@ impl DictSegment {
 
     /// The index of `field`, whose hash is `hash`.
     #[inline]
-    pub fn find(&self, hash: u64, field: &[u8]) -> Option<usize> {
+    pub(crate) fn find(&self, hash: u64, field: &[u8]) -> Option<usize> {
         self.prefetch_tags();
         let view = self.view();
         let count = view.count();
@@ -191,24 +191,18 @@ impl DictSegment {
 
     /// The entry at `index`.
     #[inline]
-    pub fn entry(&self, index: usize) -> FieldRef<'_> {
+    pub(crate) fn entry(&self, index: usize) -> FieldRef<'_> {
         self.view().entry(index)
     }
 
     /// All entries, in arbitrary order.
-    pub fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
         (0..self.count()).map(|index| self.entry(index))
     }
 
-    /// Inserts the field, or replaces its value and expiry. `deepest` is true if the segment has the maximum depth. It
-    /// then cannot be split, so it accepts more entries than usual.
-    pub fn upsert(&mut self, hash: u64, field: &[u8], value: &[u8], expire_at: Option<i64>, deepest: bool) -> Upsert {
-        let role = if deepest { Role::Deepest } else { Role::Ordinary };
-        self.upsert_as(role, hash, FieldRef { field, value, expire_at })
-    }
-
-    /// Like `upsert`, for a segment in any role.
-    pub(super) fn upsert_as(&mut self, role: Role, hash: u64, entry: FieldRef<'_>) -> Upsert {
+    /// Inserts the field, or replaces its value and expiry. A segment of the maximum depth cannot be split, so it
+    /// accepts more entries than usual.
+    pub(super) fn upsert(&mut self, role: Role, hash: u64, entry: FieldRef<'_>) -> Upsert {
         let FieldRef { field, value, expire_at } = entry;
         let deepest = role == Role::Deepest;
         let is_large = deepest || field.len() + value.len() > INLINE_MAX;
@@ -248,7 +242,7 @@ impl DictSegment {
 
     /// Gives the entry at `index` another expiry. Returns false, and changes nothing, if the segment must be split
     /// first.
-    pub fn set_expire(&mut self, index: usize, expire_at: Option<i64>, deepest: bool) -> bool {
+    pub(crate) fn set_expire(&mut self, index: usize, expire_at: Option<i64>, deepest: bool) -> bool {
         let view = self.view();
         let range = view.entry_range(index);
         let kind = view.bytes[range.start] & 3;
@@ -272,7 +266,7 @@ impl DictSegment {
     }
 
     /// Removes the entry at `index`.
-    pub fn remove(&mut self, index: usize) {
+    pub(crate) fn remove(&mut self, index: usize) {
         self.release_large(index);
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
@@ -298,7 +292,7 @@ impl DictSegment {
 
     /// Splits by hash bit `bit`, counted from the most significant. Keeps the entries with that bit clear, and returns
     /// the others.
-    pub fn part(&mut self, bit: u32, seed: HashSeed) -> DictSegment {
+    pub(crate) fn part(&mut self, bit: u32, seed: HashSeed) -> DictSegment {
         // Unshare the block first, because the entries' references move from it to the two new segments.
         self.block.bytes_mut();
         let view = self.view();
@@ -321,7 +315,7 @@ impl DictSegment {
     }
 
     /// Moves all entries of `other` into this segment. The two segments must have no field in common.
-    pub fn absorb(&mut self, mut other: DictSegment) {
+    pub(crate) fn absorb(&mut self, mut other: DictSegment) {
         other.block.bytes_mut();
         let view = other.view();
         self.reserve(view.count(), view.end(), SLACK);
@@ -332,7 +326,7 @@ impl DictSegment {
     }
 
     /// Is the segment sparse enough to try merging it with its neighbour?
-    pub fn is_sparse(&self) -> bool {
+    pub(crate) fn is_sparse(&self) -> bool {
         self.count() <= ENTRIES_MAX / 4
     }
 
@@ -441,7 +435,7 @@ impl DictSegment {
     }
 
     /// Panics unless the packed bytes are valid, and every hash matches `prefix` in its first `depth` bits.
-    pub fn check_invariants(&self, seed: HashSeed, prefix: u64, depth: u32) {
+    pub(crate) fn check_invariants(&self, seed: HashSeed, prefix: u64, depth: u32) {
         let view = self.view();
         assert!(view.count() <= view.slots() && view.slots() >= SLOTS_MIN);
         assert!(view.entries_at() + view.end() <= view.bytes.len());
@@ -580,15 +574,35 @@ mod tests {
             let hash = seed.hash(&field);
             let deepest = n >= ENTRIES_MAX;
             if deepest {
-                assert_eq!(segment.upsert(hash, &field, b"v", None, false), Upsert::Full);
+                assert_eq!(
+                    segment.upsert(Role::Ordinary, hash, FieldRef { field: &field, value: b"v", expire_at: None }),
+                    Upsert::Full
+                );
             }
-            assert_eq!(segment.upsert(hash, &field, b"v", Some(7), deepest), Upsert::Added);
-            assert_eq!(segment.upsert(hash, &field, b"w", None, deepest), Upsert::Replaced(Some(7)));
+            assert_eq!(
+                segment.upsert(
+                    if deepest { Role::Deepest } else { Role::Ordinary },
+                    hash,
+                    FieldRef { field: &field, value: b"v", expire_at: Some(7) }
+                ),
+                Upsert::Added
+            );
+            assert_eq!(
+                segment.upsert(
+                    if deepest { Role::Deepest } else { Role::Ordinary },
+                    hash,
+                    FieldRef { field: &field, value: b"w", expire_at: None }
+                ),
+                Upsert::Replaced(Some(7))
+            );
             segment.check_invariants(seed, 0, 0);
         }
         let copy = segment.clone();
         let index = segment.find(seed.hash(b"70"), b"70").unwrap();
-        assert_eq!(segment.upsert(seed.hash(b"70"), b"70", b"x", None, true), Upsert::Replaced(None));
+        assert_eq!(
+            segment.upsert(Role::Deepest, seed.hash(b"70"), FieldRef { field: b"70", value: b"x", expire_at: None }),
+            Upsert::Replaced(None)
+        );
         assert_eq!((segment.entry(index).value, copy.entry(index).value), (&b"x"[..], &b"w"[..]));
         while segment.count() > 0 {
             segment.remove(segment.count() / 2);
@@ -606,7 +620,10 @@ mod tests {
                 for expire_at in [None, Some(-1), Some(1 << 41)] {
                     let (field, value) = (vec![b'f'; field_bytes], vec![b'v'; value_bytes]);
                     let hash = seed.hash(&field);
-                    assert_ne!(segment.upsert(hash, &field, &value, expire_at, false), Upsert::Full);
+                    assert_ne!(
+                        segment.upsert(Role::Ordinary, hash, FieldRef { field: &field, value: &value, expire_at }),
+                        Upsert::Full
+                    );
                     let index = segment.find(hash, &field).unwrap();
                     assert_eq!(segment.entry(index), FieldRef { field: &field, value: &value, expire_at });
                     segment.check_invariants(seed, 0, 0);

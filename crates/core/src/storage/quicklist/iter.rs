@@ -98,30 +98,3 @@ impl Quicklist {
         }
     }
 }
-
-/// The nodes of a list; see [`Quicklist::nodes`].
-#[derive(Clone, Debug)]
-pub struct Nodes<'a> {
-    list: &'a Quicklist,
-    /// The number of the next node's first element.
-    index: usize,
-}
-
-impl<'a> Nodes<'a> {
-    pub(super) fn new(list: &'a Quicklist) -> Nodes<'a> {
-        Nodes { list, index: 0 }
-    }
-}
-
-impl<'a> Iterator for Nodes<'a> {
-    type Item = NodeRef<'a>;
-
-    fn next(&mut self) -> Option<NodeRef<'a>> {
-        if self.index >= self.list.len() {
-            return None;
-        }
-        let (node, _) = self.list.locate(self.index);
-        self.index += node.count();
-        Some(node.content())
-    }
-}

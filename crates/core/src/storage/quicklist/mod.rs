@@ -28,7 +28,7 @@ use crate::storage::size_sample::SizeSample;
 use node::Node;
 use spine::{Slot, Spine};
 
-pub use iter::{Iter, Nodes};
+pub use iter::Iter;
 
 /// How big the nodes of a list may get: `list-max-listpack-size`, and the threshold that DEBUG
 /// QUICKLIST-PACKED-THRESHOLD sets.
@@ -50,7 +50,7 @@ impl NodeLimits {
 
     /// Must an element of `len` bytes have a plain node of its own?
     #[inline]
-    pub fn is_large(self, len: usize) -> bool {
+    pub(crate) fn is_large(self, len: usize) -> bool {
         match self.packed_threshold {
             Some(threshold) => len >= threshold as usize || len >= LARGE_ALWAYS,
             None => len > self.bytes_max(),
@@ -164,18 +164,14 @@ impl Quicklist {
         self.len
     }
 
-    /// Has the list no elements?
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// The number of nodes.
     pub fn node_count(&self) -> usize {
         self.spine.nodes() + usize::from(self.head.is_some()) + usize::from(self.tail.is_some())
     }
 
     /// Element number `index`; O(log n).
-    pub fn get(&self, index: usize) -> Option<Entry<'_>> {
+    #[cfg(test)]
+    pub(crate) fn get(&self, index: usize) -> Option<Entry<'_>> {
         self.iter_from(index, Order::Forward).next()
     }
 
@@ -186,13 +182,13 @@ impl Quicklist {
 
     /// Iterates from element `index`, inclusive, in the direction `order`. The iterator is empty if there is no such
     /// element.
-    pub fn iter_from(&self, index: usize, order: Order) -> Iter<'_> {
+    pub(crate) fn iter_from(&self, index: usize, order: Order) -> Iter<'_> {
         Iter::new(self, index, order)
     }
 
     /// Passes up to `count` elements from index `start` to `visit`, for LRANGE. This is several times faster than an
     /// iterator, which must check the node's kind at each element.
-    pub fn for_range(&self, start: usize, count: usize, mut visit: impl FnMut(Entry<'_>)) {
+    pub(crate) fn for_range(&self, start: usize, count: usize, mut visit: impl FnMut(Entry<'_>)) {
         let end = start.saturating_add(count).min(self.len);
         let mut index = start;
         while index < end {
@@ -286,11 +282,6 @@ impl Quicklist {
                 (start, end) = if order == Order::Forward { (start + count, end) } else { (start, end - count) };
             }
         }
-    }
-
-    /// All nodes from the first to the last.
-    pub fn nodes(&self) -> Nodes<'_> {
-        Nodes::new(self)
     }
 
     /// Inserts `value` before the first element.
@@ -402,14 +393,14 @@ impl Quicklist {
     }
 
     /// Keeps the `count` elements from index `start` and removes all others.
-    pub fn trim(&mut self, start: usize, count: usize, limits: NodeLimits) {
+    pub(crate) fn trim(&mut self, start: usize, count: usize, limits: NodeLimits) {
         let behind = start.saturating_add(count);
         self.remove_range(behind, usize::MAX, limits);
         self.remove_range(0, start, limits);
     }
 
     /// Removes up to `count` elements that equal `value`, starting at the head or the tail. Returns the number removed.
-    pub fn remove_values(&mut self, value: &[u8], count: usize, order: Order, limits: NodeLimits) -> usize {
+    pub(crate) fn remove_values(&mut self, value: &[u8], count: usize, order: Order, limits: NodeLimits) -> usize {
         let needle = Needle::new(value);
         let mut removed = 0;
         // The number of elements already visited, counted from the starting end.
@@ -454,7 +445,7 @@ impl Quicklist {
     }
 
     /// Estimates the list's heap memory: measures up to `samples` nodes from the head, and extrapolates to the rest.
-    pub fn memory_bytes(&self, samples: usize) -> usize {
+    pub(crate) fn memory_bytes(&self, samples: usize) -> usize {
         let nodes = self.node_count();
         let mut seen = 0;
         let mut bytes = 0;

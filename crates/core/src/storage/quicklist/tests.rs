@@ -152,7 +152,6 @@ fn check_reads(list: &Quicklist, model: &Model, rng: &mut Rng) {
     });
     check_against(&again, model);
     assert_eq!(again.node_count(), list.node_count());
-    assert_eq!(list.nodes().count(), list.node_count());
 }
 
 #[test]
@@ -174,7 +173,8 @@ fn nodes_keep_to_the_limits() {
     for _ in 0..20_000 / if cfg!(miri) { 20 } else { 1 } {
         list.push_front(b"0123456789", limits);
     }
-    for node in list.nodes() {
+    for index in 0..list.len() {
+        let node = list.locate(index).0.content();
         let NodeRef::Listpack(lp) = node else { panic!("small elements are packed") };
         assert!(lp.len() <= 8192);
     }

@@ -117,13 +117,8 @@ impl Additions {
     }
 
     /// The approximate number of allocations that dropping the records frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         self.producers.iter().map(|(_, producer)| 2 * producer.by_id.len() + 2).sum()
-    }
-
-    /// Bytes of all allocations.
-    pub fn memory_bytes(&self) -> usize {
-        self.sampled_bytes(usize::MAX)
     }
 
     /// Like `memory_bytes`, from a sample of the producers.
@@ -138,7 +133,7 @@ impl Additions {
     }
 
     /// Asserts that each producer's `by_id` and `in_order` hold the same records.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         self.producers.check_invariants();
         for (_, producer) in self.producers.iter() {
             assert_eq!(producer.by_id.len(), producer.in_order.len());

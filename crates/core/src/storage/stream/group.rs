@@ -21,7 +21,7 @@ pub struct Name(Shared<Box<[u8]>>);
 
 impl Name {
     /// Creates a name from these bytes.
-    pub fn new(name: &[u8]) -> Name {
+    pub(crate) fn new(name: &[u8]) -> Name {
         Name(Shared::new(name.into()))
     }
 
@@ -253,13 +253,8 @@ impl ConsumerGroup {
     }
 
     /// The approximate number of allocations that dropping the group frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         3 * self.pending.free_effort() + 2 * self.consumers.len()
-    }
-
-    /// Bytes of all allocations, estimated where there are many.
-    pub fn memory_bytes(&self) -> usize {
-        self.sampled_bytes(usize::MAX)
     }
 
     /// Like `memory_bytes`, from a sample of the consumers.
@@ -272,7 +267,7 @@ impl ConsumerGroup {
     }
 
     /// Asserts that the three indexes of pending entries agree.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         self.pending.check_invariants();
         self.by_time.check_invariants();
         self.consumers.check_invariants();

@@ -208,7 +208,7 @@ impl Stream {
     }
 
     /// Whether any group has not read the entry `id` yet, or has not acknowledged it.
-    pub fn is_referenced(&self, id: StreamId) -> bool {
+    pub(crate) fn is_referenced(&self, id: StreamId) -> bool {
         self.groups.iter().any(|(_, group)| group.last_id < id || group.pending().contains(&id))
     }
 
@@ -227,13 +227,8 @@ impl Stream {
         }
     }
 
-    /// Trims the oldest entries. Returns how many were removed.
-    pub fn trim(&mut self, trim: Trim) -> u64 {
-        self.trim_entries(trim).count
-    }
-
-    /// Like `trim`, with the details that propagation needs.
-    pub fn trim_entries(&mut self, trim: Trim) -> Trimmed {
+    /// Trims the oldest entries.
+    pub fn trim(&mut self, trim: Trim) -> Trimmed {
         let mut trimmed = Trimmed::default();
         let mut next = self.nodes.first().map(|(id, _)| *id);
         // Entries that a group has not read are still needed, so trimming stops there.
@@ -357,14 +352,14 @@ impl Stream {
     }
 
     /// The approximate number of allocations that dropping the stream frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         let additions = self.additions.as_ref().map_or(0, |additions| additions.free_effort());
         self.nodes.len() + additions + self.groups().map(|(_, group)| group.free_effort()).sum::<usize>()
     }
 
     /// The total size of all allocations. It is exact for a stream with few nodes, and otherwise extrapolated from a
     /// sample.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.sampled_bytes(MEMORY_SAMPLES)
     }
 

@@ -123,7 +123,7 @@ impl Node {
 
     /// Number of entries that are not deleted.
     #[inline]
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         Cursor { lp: self.listpack(), at: listpack::HEADER }.int() as u64
     }
 
@@ -163,7 +163,7 @@ impl Node {
     }
 
     /// Iterates over all entries, including deleted ones. `id` is the node's own ID.
-    pub fn entries(&self, id: StreamId) -> Entries<'_> {
+    pub(crate) fn entries(&self, id: StreamId) -> Entries<'_> {
         let lp = self.listpack();
         let head = self.head();
         Entries { lp, id, head, front: head.entries_at, back: listpack::end(lp) }
@@ -225,7 +225,7 @@ pub struct Entry<'a> {
     /// The entry's ID.
     pub id: StreamId,
     /// Whether the entry is marked as deleted.
-    pub is_deleted: bool,
+    pub(crate) is_deleted: bool,
     /// Number of its fields.
     pub field_count: usize,
     /// The entry's byte offset in its node.

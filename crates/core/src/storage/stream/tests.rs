@@ -70,7 +70,7 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                     let len = (model.len() as u64).saturating_sub(rng.below(9));
                     let trim =
                         Trim { threshold: Threshold::MaxLen(len), approximate: None, references: References::Keep };
-                    let trimmed = stream.trim(trim);
+                    let trimmed = stream.trim(trim).count;
                     assert_eq!(trimmed, model.len() as u64 - len);
                     (0..trimmed).for_each(|_| drop(model.pop_first()));
                 }
@@ -82,7 +82,7 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                             approximate: None,
                             references: References::Keep,
                         };
-                        let trimmed = stream.trim(trim);
+                        let trimmed = stream.trim(trim).count;
                         let kept = model.split_off(&least);
                         assert_eq!(trimmed, model.len() as u64);
                         model = kept;
@@ -95,7 +95,7 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                         approximate: Some(5),
                         references: References::Delete,
                     };
-                    let trimmed = stream.trim(trim);
+                    let trimmed = stream.trim(trim).count;
                     assert!(trimmed <= 5);
                     (0..trimmed).for_each(|_| drop(model.pop_first()));
                     assert!(trimmed == 0 || model.first_key_value().is_none_or(|(id, _)| *id <= least));

@@ -181,9 +181,7 @@ impl Table {
         if self.header(segment).expiring == 1 {
             self.unlist(segment, hash);
         }
-        // `EntryMut::set_expire` lets a user of the library add an expiry that was never counted.
-        let expiring = &mut self.header_mut(segment).expiring;
-        *expiring = expiring.saturating_sub(1);
+        self.header_mut(segment).expiring -= 1;
     }
 
     #[inline]

@@ -37,7 +37,7 @@ const PRODUCTS: bool = false;
 
 impl Quantization {
     /// Bytes of a vector of this many components.
-    pub fn bytes(self, dim: usize) -> usize {
+    pub(crate) fn bytes(self, dim: usize) -> usize {
         match self {
             Quantization::F32 => dim * 4,
             Quantization::Int8 => dim,

@@ -18,13 +18,13 @@ pub struct Loader {
 
 impl Loader {
     /// An empty set of this shape.
-    pub fn new(shape: Shape) -> Loader {
+    pub(crate) fn new(shape: Shape) -> Loader {
         Loader { set: VectorSet::new(shape), first: None, greatest: 0, numbers: Vec::new() }
     }
 
     /// Adds an element with its neighbours on each level, the lowest first. False if the element is a duplicate or
     /// invalid.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         number: u64,
         name: &[u8],
@@ -62,7 +62,7 @@ impl Loader {
     /// Returns the loaded set, or None if two elements have the same ID. `salt` seeds the link hashes that verify that
     /// each link has its reverse (see `mix`). It must be secret, or a crafted file could make the hashes of unpaired
     /// links cancel out.
-    pub fn finish(mut self, salt: u64) -> Option<VectorSet> {
+    pub(crate) fn finish(mut self, salt: u64) -> Option<VectorSet> {
         self.numbers.sort_unstable();
         if self.numbers.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return None;

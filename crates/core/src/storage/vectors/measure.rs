@@ -19,12 +19,12 @@ pub enum Metric {
 /// A distance metric, with the implementations selected for this CPU.
 #[derive(Clone, Copy)]
 pub(super) struct Measure {
-    pub metric: Metric,
-    pub exact: FloatProduct,
-    pub rough: FloatProduct,
-    pub rough_group: GroupProduct,
+    pub(crate) metric: Metric,
+    pub(crate) exact: FloatProduct,
+    pub(crate) rough: FloatProduct,
+    pub(crate) rough_group: GroupProduct,
     /// An upper bound on the norm of the stored vectors. Only `Metric::InnerProduct` needs it.
-    pub length_max: f32,
+    pub(crate) length_max: f32,
 }
 
 impl Measure {

@@ -342,7 +342,7 @@ impl VectorSet {
     }
 
     /// Bytes of all allocations: exact for vectors and links, an estimate for names and attributes.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let text = |name: &Name| super::alloc::good_size(name.bytes().len()) + 24;
         let samples = self.len().min(MEMORY_SAMPLES);
         let step = self.len() / samples.max(1);
@@ -363,7 +363,7 @@ impl VectorSet {
     }
 
     /// The approximate number of allocations that dropping the set frees.
-    pub fn free_effort(&self) -> usize {
+    pub(crate) fn free_effort(&self) -> usize {
         self.len() * 2 + self.with_attributes
     }
 

@@ -37,7 +37,7 @@ impl Projection {
     }
 
     /// The numbers of the matrix, row by row.
-    pub fn matrix(&self, output_dim: usize) -> impl Iterator<Item = f32> {
+    pub(crate) fn matrix(&self, output_dim: usize) -> impl Iterator<Item = f32> {
         let unit = 1.0 / (self.input_dim as f32).sqrt();
         (0..output_dim * self.input_dim).map(move |at| match &self.other {
             Some(matrix) => matrix[at],
@@ -51,7 +51,7 @@ impl Projection {
     }
 
     /// Projects a vector to the lower dimension.
-    pub fn apply(&self, vector: &[f32], output_dim: usize) -> Vec<f32> {
+    pub(crate) fn apply(&self, vector: &[f32], output_dim: usize) -> Vec<f32> {
         if let Some(matrix) = &self.other {
             let rows = matrix.chunks_exact(self.input_dim).take(output_dim);
             return rows.map(|row| row.iter().zip(vector).map(|(a, b)| a * b).sum()).collect();
@@ -74,7 +74,7 @@ impl Projection {
     }
 
     /// The size of the matrix in bytes, or zero if it is not stored.
-    pub fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.other.as_ref().map_or(0, |matrix| matrix.len() * 4)
     }
 }

@@ -59,11 +59,6 @@ impl UnnamedSet {
         }
     }
 
-    /// Has the set no elements?
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Has the set as many elements as it can hold?
     pub fn is_full(&self) -> bool {
         self.len() == RECORDS_MAX
@@ -120,7 +115,7 @@ impl UnnamedSet {
     /// The distance from a vector to an element, which is never NaN. It is 0 for equal vectors, except with the inner
     /// product metric.
     #[inline]
-    pub fn distance(&self, vector: &Stored, id: u32) -> f32 {
+    pub(crate) fn distance(&self, vector: &Stored, id: u32) -> f32 {
         let other = self.halves(id);
         let distance = self.measure.distance(&vector.bytes, other);
         if self.measure.metric == Metric::Cosine && distance < COSINE_CANCELLED {

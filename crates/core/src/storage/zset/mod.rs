@@ -50,11 +50,6 @@ impl Zset {
         self.tree.len()
     }
 
-    /// Is there no member?
-    pub fn is_empty(&self) -> bool {
-        self.tree.is_empty()
-    }
-
     /// A clone that supports ordered iteration but no lookup by member. It omits the score index, so later writes need
     /// not copy that.
     pub(crate) fn clone_in_order(&self) -> Zset {
@@ -124,7 +119,7 @@ impl Zset {
 
     /// Removes the members of these ranks, calling `removed` for each in order. Returns how many there were. The work
     /// grows with the range: a caller that must not block removes it in slices.
-    pub fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
+    pub(crate) fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
         let Zset { tree, index, seed } = self;
         // Indexing a member in bulk takes less time than removing one.
         if ranks.end.min(tree.len()).saturating_sub(ranks.start) > tree.len() / 2 {
@@ -149,12 +144,9 @@ impl Zset {
     /// time linear in the number of members with the score, so the batch is enlarged to amortize it: a whole scan takes
     /// at most `SCAN_EFFORT` steps per member. (Scanning such members by rank instead would miss a member that moves
     /// from an unscanned group of equal scores to a scanned group.)
+    ///
+    /// Clients see only the leading bits of a position (`storage::cursor`).
     pub fn scan(&self, cursor: u64, count: usize, visit: impl FnMut(f64, &[u8])) -> u64 {
-        self.scan_aligned(cursor, count, 0, visit)
-    }
-
-    /// Like `scan`, with the cursors that clients see (`storage::cursor`): the leading bits of a position.
-    pub fn scan_short(&self, cursor: u64, count: usize, visit: impl FnMut(f64, &[u8])) -> u64 {
         const SHIFT: u32 = u32::BITS - SHORT_CURSOR_BITS;
         let position = if is_short(cursor) { cursor << SHIFT } else { cursor };
         self.scan_aligned(position, count, (1 << SHIFT) - 1, visit) >> SHIFT
@@ -315,7 +307,7 @@ mod tests {
         assert!(model.iter().all(|(member, score)| zset.score(member) == Some(*score)));
         zset.remove_range(0..u64::MAX, |_, _| {});
         zset.check_invariants();
-        assert!(zset.is_empty() && zset.memory_bytes() < 400);
+        assert!(zset.len() == 0 && zset.memory_bytes() < 400);
     }
 
     #[test]

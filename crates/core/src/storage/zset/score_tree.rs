@@ -69,7 +69,7 @@ enum Inserted {
 
 impl ScoreTree {
     /// A tree without members.
-    pub fn new() -> ScoreTree {
+    pub(crate) fn new() -> ScoreTree {
         ScoreTree { root: Node::Leaf(ScoreLeaf::new()), len: 0 }
     }
 
@@ -93,17 +93,17 @@ impl ScoreTree {
     }
 
     /// Number of members.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Is there no member?
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Adds the member with this score. False if it was there.
-    pub fn insert(&mut self, score: f64, member: &[u8]) -> bool {
+    pub(crate) fn insert(&mut self, score: f64, member: &[u8]) -> bool {
         match self.root.insert(score, member) {
             Inserted::Present => return false,
             Inserted::Added => {}
@@ -120,7 +120,7 @@ impl ScoreTree {
     }
 
     /// Removes the member with this score. False if it was not there.
-    pub fn remove(&mut self, score: f64, member: &[u8]) -> bool {
+    pub(crate) fn remove(&mut self, score: f64, member: &[u8]) -> bool {
         if !self.root.remove(score, member) {
             return false;
         }
@@ -130,7 +130,7 @@ impl ScoreTree {
     }
 
     /// Removes the members of these ranks, calling `removed` for each in order. Returns how many there were.
-    pub fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
+    pub(crate) fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
         let end = ranks.end.min(self.len);
         let mut left = end.saturating_sub(ranks.start);
         let total = left;
@@ -145,7 +145,7 @@ impl ScoreTree {
 
     /// Whether the member exists with exactly this score.
     #[inline]
-    pub fn contains(&self, score: f64, member: &[u8]) -> bool {
+    pub(crate) fn contains(&self, score: f64, member: &[u8]) -> bool {
         let mut node = &self.root;
         loop {
             match node {
@@ -156,7 +156,7 @@ impl ScoreTree {
     }
 
     /// The member's rank. None if it does not exist with this score.
-    pub fn rank(&self, score: f64, member: &[u8]) -> Option<u64> {
+    pub(crate) fn rank(&self, score: f64, member: &[u8]) -> Option<u64> {
         let mut node = &self.root;
         let mut rank = 0;
         loop {
@@ -182,35 +182,20 @@ impl ScoreTree {
         self.select(0)
     }
 
-    /// The greatest member.
-    pub fn last(&self) -> Option<(f64, &[u8])> {
-        self.select(self.len.checked_sub(1)?)
-    }
-
     /// How many members come before the first for which `before(score, member)` is false. `before` must be true up to
     /// some point in the order and false from there on, also for keys that no member has.
-    pub fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> u64 {
+    pub(crate) fn partition_point(&self, before: impl Fn(f64, &[u8]) -> bool) -> u64 {
         self.rank_by(|inner| inner.partition_point(&before), |leaf| leaf.partition_point(&before))
     }
 
     /// The ranks of the members whose scores lie between the bounds; empty when the bounds are crossed.
-    pub fn score_range(&self, min: Bound<f64>, max: Bound<f64>) -> Range<u64> {
+    pub(crate) fn score_range(&self, min: Bound<f64>, max: Bound<f64>) -> Range<u64> {
         self.ranks_between(min, max, |bound, or_equal| {
             let before = |score: f64| (score < bound) | (or_equal & (score == bound));
             self.rank_by(
                 |inner| inner.scores.partition_point(|&score| before(score)),
                 |leaf| leaf.score_partition_point(before),
             )
-        })
-    }
-
-    /// The ranks of the members between the bounds in byte order; empty when the bounds are crossed. The result is
-    /// meaningful only if all scores are equal.
-    pub fn lex_range(&self, min: Bound<&[u8]>, max: Bound<&[u8]>) -> Range<u64> {
-        // A separator omits the member only where scores differ. With equal scores, separators are prefixes of members,
-        // and compare as members do.
-        self.ranks_between(min, max, |bound, or_equal| {
-            self.partition_point(|_, member| if or_equal { member <= bound } else { member < bound })
         })
     }
 
@@ -255,7 +240,7 @@ impl ScoreTree {
     }
 
     /// The members of these ranks in order, from both ends.
-    pub fn range(&self, ranks: Range<u64>) -> Members<'_> {
+    pub(crate) fn range(&self, ranks: Range<u64>) -> Members<'_> {
         let end = ranks.end.min(self.len);
         Members { tree: self, front: None, back: None, ranks: ranks.start.min(end)..end }
     }
@@ -266,7 +251,7 @@ impl ScoreTree {
     }
 
     /// Visits all members in descending order. Each unshared leaf is freed right after its visit.
-    pub fn consume_backward(self, mut visit: impl FnMut(f64, &[u8])) {
+    pub(crate) fn consume_backward(self, mut visit: impl FnMut(f64, &[u8])) {
         self.root.consume_backward(&mut visit);
     }
 
@@ -300,7 +285,7 @@ impl ScoreTree {
     }
 
     /// Panics if an invariant of the structure is violated.
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         assert_eq!(self.root.check(None, None).0, self.len);
         let mut last: Option<(f64, &[u8])> = None;
         for entry in self.iter() {

@@ -28,7 +28,7 @@ type Change<'a> = &'a mut dyn FnMut(&mut Document, usize, Option<Kind>);
 
 impl Document {
     /// An empty array or object.
-    pub fn empty(kind: Kind) -> Document {
+    pub(crate) fn empty(kind: Kind) -> Document {
         Document(Node::Packed(packed::header(kind, 0, 0).into()))
     }
 

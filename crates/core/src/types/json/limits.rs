@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The maximum nesting depth of arrays and objects. It equals the limit of the text parser, so every document can be
 /// loaded again.
-pub const DEPTH_MAX: usize = 127;
+pub(crate) const DEPTH_MAX: usize = 127;
 /// The maximum length of a path, in bytes.
 pub(crate) const PATH_BYTES_MAX: usize = 64 * 1024;
 /// The maximum nesting depth of filters, parentheses, unary operators and function calls in a path.
@@ -14,7 +14,7 @@ pub(crate) const REGEX_BYTES_MAX: usize = 2048;
 /// The maximum number of values that one segment of a path may select.
 pub(crate) const MATCHES_MAX: usize = 4_000_000;
 /// The maximum number of bytes that one command may add by writing a value to several locations.
-pub const COPIED_BYTES_MAX: usize = 512 << 20;
+pub(crate) const COPIED_BYTES_MAX: usize = 512 << 20;
 
 /// The base work budget of every command, in steps. A step costs about as much as skipping one small value.
 const STEPS_MIN: usize = 8_000_000;

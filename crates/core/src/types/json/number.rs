@@ -27,12 +27,12 @@ pub enum Operator {
 
 impl Number {
     /// The number for an unsigned integer.
-    pub fn unsigned(value: u64) -> Number {
+    pub(crate) fn unsigned(value: u64) -> Number {
         i64::try_from(value).map_or(Number::Uint(value), Number::Int)
     }
 
     /// Creates a float number. None for infinities and NaN.
-    pub fn float(value: f64) -> Option<Number> {
+    pub(crate) fn float(value: f64) -> Option<Number> {
         value.is_finite().then_some(Number::Float(value))
     }
 
@@ -46,7 +46,7 @@ impl Number {
     }
 
     /// Compares two numbers by value.
-    pub fn compare(self, other: Number) -> Option<Ordering> {
+    pub(crate) fn compare(self, other: Number) -> Option<Ordering> {
         match (self.to_integer(), other.to_integer()) {
             (Some(left), Some(right)) => Some(left.cmp(&right)),
             _ => self.to_f64().partial_cmp(&other.to_f64()),

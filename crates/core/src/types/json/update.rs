@@ -127,25 +127,11 @@ impl Document {
 
     /// Calls `change` for each match for which `applies` is true, and returns a result per match, in the order of the
     /// matches. `change` must preserve the value's type, and must not modify the value if it fails.
+    /// It also receives the kind of the match's container, which is None for the root.
     ///
     /// # Errors
     /// If a limit is exceeded or `change` fails.
     pub fn update<T, E: From<Error>>(
-        &mut self,
-        path: &Path,
-        applies: fn(Value<'_>) -> bool,
-        growth: Growth,
-        budget: &mut Budget,
-        mut change: impl FnMut(&mut Document, &mut Budget) -> Result<T, E>,
-    ) -> Result<Vec<Option<T>>, E> {
-        self.update_with_container(path, applies, growth, budget, |value, _, budget| change(value, budget))
-    }
-
-    /// As `update`. `change` also receives the kind of the match's container, which is None for the root.
-    ///
-    /// # Errors
-    /// If a limit is exceeded or `change` fails.
-    pub fn update_with_container<T, E: From<Error>>(
         &mut self,
         path: &Path,
         applies: fn(Value<'_>) -> bool,

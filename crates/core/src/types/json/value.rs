@@ -143,7 +143,7 @@ impl<'a> Value<'a> {
 }
 
 impl<'a> Container<'a> {
-    pub fn kind(self) -> Kind {
+    pub(crate) fn kind(self) -> Kind {
         match self.0 {
             Form::Packed { kind, .. } => kind,
             Form::Tree(tree) => tree.kind(),
@@ -181,12 +181,12 @@ impl<'a> Container<'a> {
     }
 
     /// The value at a position.
-    pub fn get(self, position: usize) -> Option<Value<'a>> {
+    pub(crate) fn get(self, position: usize) -> Option<Value<'a>> {
         self.items_from(position).next().map(|(_, value)| value)
     }
 
     /// The position and value of an object's member.
-    pub fn find(self, name: &[u8]) -> Option<(usize, Value<'a>)> {
+    pub(crate) fn find(self, name: &[u8]) -> Option<(usize, Value<'a>)> {
         match self.0 {
             Form::Packed { kind: Kind::Array, .. } => None,
             Form::Packed { items, .. } => packed::find(items, name),

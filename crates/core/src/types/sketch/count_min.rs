@@ -17,7 +17,7 @@ use super::{Budget, CreateError, Sketch};
 /// The total saturates at the largest integer of a reply.
 const TOTAL_MAX: u64 = i64::MAX as u64;
 /// The maximum number of rows. Each row costs one hash per item.
-pub const DEPTH_MAX: u64 = 65_535;
+pub(crate) const DEPTH_MAX: u64 = 65_535;
 /// The default size of a counter, in bytes.
 pub const CELL_SIZE: u64 = 4;
 /// The number of counters that a merge sums at a time.
@@ -45,19 +45,11 @@ pub fn has_sized_cells(value: &dyn ModuleValue) -> bool {
 }
 
 impl CountMin {
-    /// An empty sketch with counters of four bytes.
-    ///
-    /// # Errors
-    /// As for `with_cell_size`.
-    pub fn new(width: u64, depth: u64, budget: Budget) -> Result<CountMin, CreateError> {
-        CountMin::with_cell_size(width, depth, CELL_SIZE, budget)
-    }
-
     /// An empty sketch.
     ///
     /// # Errors
     /// If the dimensions are out of range, or the sketch exceeds the budget.
-    pub fn with_cell_size(width: u64, depth: u64, cell_size: u64, mut budget: Budget) -> Result<CountMin, CreateError> {
+    pub fn new(width: u64, depth: u64, cell_size: u64, mut budget: Budget) -> Result<CountMin, CreateError> {
         let counters = budget.zeroed(counter_bytes(width, depth, cell_size).ok_or(CreateError::Invalid)?)?;
         Ok(CountMin { width, depth: depth as u32, cell_size: cell_size as usize, total: 0, counters })
     }
@@ -86,12 +78,6 @@ impl CountMin {
     /// Like `estimate`, but at most `u32::MAX`.
     pub fn query(&self, item: &[u8]) -> u32 {
         self.estimate(item).try_into().unwrap_or(u32::MAX)
-    }
-
-    /// Raises the count of an item, and returns the result of `query`.
-    pub fn increment(&mut self, item: &[u8], increment: u64) -> u32 {
-        self.change(item, increment.try_into().unwrap_or(i64::MAX));
-        self.query(item)
     }
 
     /// The estimated count of an item.

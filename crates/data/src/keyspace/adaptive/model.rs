@@ -49,8 +49,8 @@ const GROWTH_KEYS: u32 = 32;
 /// The decoded access bits of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct History {
-    pub tick: u16,
-    pub class: u8,
+    pub(crate) tick: u16,
+    pub(crate) class: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

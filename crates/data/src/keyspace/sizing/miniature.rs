@@ -22,21 +22,21 @@ const GRANTS_MAX: usize = 20;
 /// A key in a simulated cache.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resident {
-    pub expire_at: i64,
-    pub bytes: u32,
-    pub bits: u32,
-    pub record: u16,
-    pub is_evictable: bool,
+    pub(crate) expire_at: i64,
+    pub(crate) bytes: u32,
+    pub(crate) bits: u32,
+    pub(crate) record: u16,
+    pub(crate) is_evictable: bool,
 }
 
 /// The state that all miniatures share.
 #[derive(Debug)]
 pub(super) struct Context {
-    pub sample: Sample,
-    pub eviction: EvictionPolicy,
-    pub access: KeyspacePolicy,
-    pub now: UnixMillis,
-    pub rng: Rng,
+    pub(crate) sample: Sample,
+    pub(crate) eviction: EvictionPolicy,
+    pub(crate) access: KeyspacePolicy,
+    pub(crate) now: UnixMillis,
+    pub(crate) rng: Rng,
 }
 
 #[derive(Debug)]
@@ -47,8 +47,8 @@ pub(super) struct Miniature {
     /// reallocated.
     residents: Vec<Resident>,
     bytes: usize,
-    pub capacity_bytes: usize,
-    pub has_evicted: bool,
+    pub(crate) capacity_bytes: usize,
+    pub(crate) has_evicted: bool,
     /// No key expires before this time.
     first_expiry: i64,
     sweep_cursor: usize,

@@ -56,20 +56,20 @@ const WINDOW_READS: f64 = 1e6;
 /// The metadata of a key in the live keyspace, as the simulated caches need it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Item {
-    pub bytes: usize,
-    pub expire_at: Option<i64>,
-    pub is_exempt: bool,
+    pub(crate) bytes: usize,
+    pub(crate) expire_at: Option<i64>,
+    pub(crate) is_exempt: bool,
 }
 
 /// The configuration of the real cache.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setup {
-    pub eviction: Option<EvictionPolicy>,
-    pub access: KeyspacePolicy,
-    pub limit_bytes: usize,
+    pub(crate) eviction: Option<EvictionPolicy>,
+    pub(crate) access: KeyspacePolicy,
+    pub(crate) limit_bytes: usize,
     /// The part of the memory limit that a server without keys uses.
-    pub fixed_bytes: usize,
-    pub keys: usize,
+    pub(crate) fixed_bytes: usize,
+    pub(crate) keys: usize,
 }
 
 /// The expected hit ratios of the recent reads.
@@ -77,10 +77,10 @@ pub(crate) struct Setup {
 pub(crate) struct Advice {
     /// The expected hit ratio, from 0 to 1, for each multiple of the memory limit in `FACTORS`. The ratio for factor 1
     /// is the observed one.
-    pub hit_ratios: [f64; FACTORS.len()],
-    pub reads: u64,
+    pub(crate) hit_ratios: [f64; FACTORS.len()],
+    pub(crate) reads: u64,
     /// Whether the simulation has observed enough traffic for the ratios to be reliable.
-    pub is_reliable: bool,
+    pub(crate) is_reliable: bool,
 }
 
 /// The estimator. It is idle unless the server has a limit and an eviction policy.

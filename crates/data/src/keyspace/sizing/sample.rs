@@ -11,14 +11,14 @@ pub(super) const NONE: u16 = u16::MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
-    pub id: u64,
+    pub(crate) id: u64,
     /// The TTL of the key's last write, which a simulated refill reuses. Zero if that write had no TTL, or one too long
     /// for 32 bits.
-    pub ttl_ms: u32,
+    pub(crate) ttl_ms: u32,
     /// Did the real cache miss, so that the next write is a refill?
-    pub awaits_refill: bool,
+    pub(crate) awaits_refill: bool,
     /// The key's index in each miniature.
-    pub positions: [u16; FACTORS.len()],
+    pub(crate) positions: [u16; FACTORS.len()],
     next: u16,
 }
 

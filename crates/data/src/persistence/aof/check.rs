@@ -56,13 +56,13 @@ struct Exit(u8);
 /// The state of one run of `russet check-aof`.
 pub struct Check<'a> {
     /// The disk.
-    pub disk: &'a dyn Disk,
+    pub(crate) disk: &'a dyn Disk,
     /// How RDB files are read.
-    pub options: LoadOptions,
+    pub(crate) options: LoadOptions,
     /// The requested operation.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
     /// Receives the report.
-    pub console: &'a mut dyn Console,
+    pub(crate) console: &'a mut dyn Console,
     /// The current line number, which is not reset between files.
     line: u64,
 }

@@ -61,7 +61,7 @@ impl Checksum {
     }
 
     /// Replaces the digest of the files before the current one with the digest of the rewritten `base`.
-    pub fn rebase(&mut self, base: &Checksum) {
+    pub(crate) fn rebase(&mut self, base: &Checksum) {
         self.preceding = base.digest();
     }
 

@@ -31,7 +31,7 @@ pub struct FileToLoad {
     /// The file's name, as logs show it.
     pub name: Arc<str>,
     /// The file's path.
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// Whether this is the base file.
     pub is_base: bool,
 }
@@ -41,7 +41,12 @@ impl FileToLoad {
     ///
     /// # Errors
     /// If the file does not exist.
-    pub fn find(disk: &dyn Disk, name: &[u8], path: &Path, is_base: bool) -> Result<(FileToLoad, u64), LoadError> {
+    pub(crate) fn find(
+        disk: &dyn Disk,
+        name: &[u8],
+        path: &Path,
+        is_base: bool,
+    ) -> Result<(FileToLoad, u64), LoadError> {
         let name = String::from_utf8_lossy(name).into_owned();
         let bytes = disk.size(path).map_err(|error| {
             LoadError::Aof(format!("Unable to obtain the AOF file {name} length. stat: {}", reason(&error)))

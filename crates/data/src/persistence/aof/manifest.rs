@@ -25,7 +25,7 @@ const LINE_MAX: usize = 1024;
 
 /// The role of a file in the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileKind {
+pub(crate) enum FileKind {
     /// A snapshot of the dataset.
     Base,
     /// An obsolete file that awaits removal.
@@ -52,9 +52,9 @@ pub struct FileInfo {
     /// The file's sequence number among files of its kind.
     pub seq: u64,
     /// The file's role in the AOF.
-    pub kind: FileKind,
+    pub(crate) kind: FileKind,
     /// The replication offsets of the file's first byte and of the byte after its last. Each is None if it is unknown.
-    pub offsets: (Option<i64>, Option<i64>),
+    pub(crate) offsets: (Option<i64>, Option<i64>),
 }
 
 impl FileInfo {
@@ -132,9 +132,9 @@ impl FileInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadManifest {
     /// A description of the problem.
-    pub what: &'static str,
+    pub(crate) what: &'static str,
     /// The number and text of the invalid line, if the error concerns one line.
-    pub line: Option<(usize, String)>,
+    pub(crate) line: Option<(usize, String)>,
 }
 
 impl BadManifest {

@@ -22,7 +22,7 @@ pub struct Position {
     /// The replication offset up to which the stream has been applied.
     pub offset: u64,
     /// The database that is selected in the replication stream at that offset.
-    pub db: u16,
+    pub(crate) db: u16,
 }
 
 /// The annotation for an unknown position.
@@ -30,7 +30,7 @@ pub(crate) const UNKNOWN_LINE: &str = "#REPL:-\r\n";
 
 impl Position {
     /// The annotation for this position.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         format!("{PREFIX}{} {} {}\r\n", self.replid, self.offset, self.db)
     }
 
@@ -51,7 +51,7 @@ impl Position {
 
 /// Tracks the replication position while a file is read.
 #[derive(Debug, Default)]
-pub struct Tracker {
+pub(crate) struct Tracker {
     /// The last position annotation. None if there was none, or if it marked the position as unknown.
     last: Option<PositionNote>,
     /// The position just before the last annotation that made it unknown.
@@ -84,7 +84,7 @@ struct ChecksumNote {
 
 impl Tracker {
     /// Processes the annotation between these file offsets.
-    pub fn note(&mut self, line: &[u8], start: u64, end: u64) {
+    pub(crate) fn note(&mut self, line: &[u8], start: u64, end: u64) {
         // The reader parses a transaction again if it did not fit into a batch. Its annotations must not count twice.
         if end <= self.noted_to {
             return;
@@ -110,7 +110,7 @@ impl Tracker {
 
     /// Records a SELECT of `db` that ends at the file offset `end`. It also changes the database that is selected in
     /// the replication stream.
-    pub fn select(&mut self, db: u16, end: u64) {
+    pub(crate) fn select(&mut self, db: u16, end: u64) {
         // A SELECT that is parsed again may precede the last position annotation, whose database is then the newer one.
         if let Some(last) = &mut self.last
             && end > last.end
@@ -120,13 +120,13 @@ impl Tracker {
     }
 
     /// The last position that is known up to the offset `end`, even if commands with an unknown position follow it.
-    pub fn last_known(&self, end: u64) -> Option<Position> {
+    pub(crate) fn last_known(&self, end: u64) -> Option<Position> {
         self.at(end).or_else(|| self.before_unknown.clone())
     }
 
     /// The replication position after loading the file up to the offset `end`. None if no position is known, or if
     /// `end` precedes the last position annotation. The caller must verify the checksum.
-    pub fn at(&self, end: u64) -> Option<Position> {
+    pub(crate) fn at(&self, end: u64) -> Option<Position> {
         let last = self.last.as_ref()?;
         let position = &last.position;
         // Only commands advance the replication offset. Annotations are not part of the stream.

@@ -96,7 +96,7 @@ impl CommandBatch {
     }
 
     /// Number of commands.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.commands.len()
     }
 
@@ -293,12 +293,12 @@ impl CommandReader {
     }
 
     /// The file offset of the next byte to parse.
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.start + self.at as u64
     }
 
     /// The replication position at the current offset, if the file records one.
-    pub fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Option<Position> {
         self.tracker.at(self.offset())
     }
 

@@ -154,7 +154,7 @@ impl CommandSink {
     ///
     /// # Errors
     /// Any error of the sink.
-    pub fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }

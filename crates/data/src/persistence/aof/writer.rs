@@ -42,13 +42,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Appends to a file of this length.
-    pub fn new(file: Arc<dyn DiskFile>, len: u64) -> Writer {
-        Writer::with_checksum(file, len, Checksum::default())
-    }
-
-    /// Like `new`, given the checksum of the AOF up to the end of this file.
-    pub fn with_checksum(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
+    /// Appends to a file of this length, given the checksum of the AOF up to the end of that file.
+    pub fn new(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
         Writer {
             file,
             len,
@@ -123,11 +118,6 @@ impl Writer {
     /// Returns the successor's file if its writeback should be started now.
     pub fn poll_writeback(&mut self) -> Option<Arc<dyn DiskFile>> {
         self.successor.as_mut()?.poll_writeback()
-    }
-
-    /// Has nothing been written?
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
     }
 
     /// Bytes that wait to be written.
@@ -241,7 +231,7 @@ impl Writer {
 
     /// Buffers a turn's commands. `now` is the time in seconds, if timestamps are enabled.
     /// `commands` may be left either empty or unchanged, so the caller must clear it before reuse.
-    pub fn gather(&mut self, commands: &mut Vec<u8>, now: Option<i64>) {
+    pub(crate) fn gather(&mut self, commands: &mut Vec<u8>, now: Option<i64>) {
         if commands.is_empty() {
             return;
         }
@@ -325,7 +315,7 @@ mod tests {
         let disk = MemoryDisk::default();
         let replid = "r".repeat(40);
         let place = |offset: u64| Some((replid.as_str(), offset, 0));
-        let mut writer = Writer::new(disk.create(Path::new("a")).unwrap(), 0);
+        let mut writer = Writer::new(disk.create(Path::new("a")).unwrap(), 0, Checksum::default());
         let gather = |writer: &mut Writer, text: &str, offset: u64, is_stream: bool| {
             writer.gather_at(&mut text.as_bytes().to_vec(), None, place(offset), is_stream);
             let text = String::from_utf8_lossy(&std::mem::take(&mut writer.pending)).replace("\r\n", " ");
@@ -336,7 +326,7 @@ mod tests {
         assert_eq!(gather(&mut writer, "late", 122, true), "#REPL:- late#REPL:r 122 0 ");
         assert_eq!(gather(&mut writer, "other", 127, false), "#REPL:- other#REPL:r 127 0 ");
         // The position in the file stays in effect until the new process annotates its own.
-        let mut writer = Writer::new(disk.create(Path::new("b")).unwrap(), 5);
+        let mut writer = Writer::new(disk.create(Path::new("b")).unwrap(), 5, Checksum::default());
         writer.note_unknown_position();
         assert_eq!(gather(&mut writer, "first", 100, true), "#REPL:- first#REPL:r 100 0 ");
         assert_eq!(gather(&mut writer, "next", 104, true), "next");
@@ -346,7 +336,7 @@ mod tests {
     fn a_timestamp_is_annotated_only_when_it_changes() {
         let disk = MemoryDisk::default();
         let path = Path::new("aof");
-        let mut writer = Writer::new(disk.create(path).unwrap(), 0);
+        let mut writer = Writer::new(disk.create(path).unwrap(), 0, Checksum::default());
         let mut turn = |text: &str, now: Option<i64>| {
             writer.gather(&mut text.as_bytes().to_vec(), now);
             writer.write().unwrap();
@@ -363,7 +353,7 @@ mod tests {
     fn a_short_write_leaves_no_trace_and_is_repeated() {
         let disk = MemoryDisk::default();
         let path = Path::new("aof");
-        let mut writer = Writer::new(disk.create(path).unwrap(), 0);
+        let mut writer = Writer::new(disk.create(path).unwrap(), 0, Checksum::default());
         writer.gather(&mut b"whole".to_vec(), None);
         writer.write().unwrap();
         disk.set_room(3);

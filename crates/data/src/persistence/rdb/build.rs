@@ -89,12 +89,12 @@ impl BuildLimits {
     }
 
     /// The number of indexes per array slice, and the thresholds between sparse and dense slices.
-    pub fn array(&self) -> (u32, SliceLimits) {
+    pub(crate) fn array(&self) -> (u32, SliceLimits) {
         self.array
     }
 
     /// The default idempotency settings of streams: the duration in seconds, and the records per producer.
-    pub fn idmp(&self) -> (u32, u32) {
+    pub(crate) fn idmp(&self) -> (u32, u32) {
         self.idmp
     }
 }
@@ -245,7 +245,7 @@ impl<'l> Building<'l> {
     ///
     /// # Errors
     /// If the member is a duplicate.
-    pub fn member(&mut self, member: &[u8]) -> Result<(), Duplicate> {
+    pub(crate) fn member(&mut self, member: &[u8]) -> Result<(), Duplicate> {
         let is_new = set::add(&mut self.entry.edit(), member, self.limits.set, self.limits.seed);
         self.count_element();
         if is_new { Ok(()) } else { Err(Duplicate) }
@@ -264,7 +264,7 @@ impl<'l> Building<'l> {
     ///
     /// # Errors
     /// If the member is a duplicate.
-    pub fn scored(&mut self, member: &[u8], score: f64) -> Result<(), Duplicate> {
+    pub(crate) fn scored(&mut self, member: &[u8], score: f64) -> Result<(), Duplicate> {
         let change = zset::insert(&mut self.entry.edit(), member, score, self.limits.zset, self.limits.seed);
         if matches!(change, Change::Added) { Ok(()) } else { Err(Duplicate) }
     }
@@ -273,7 +273,7 @@ impl<'l> Building<'l> {
     ///
     /// # Errors
     /// If the field is a duplicate.
-    pub fn field(&mut self, name: &[u8], value: &[u8], expire: Option<i64>) -> Result<(), Duplicate> {
+    pub(crate) fn field(&mut self, name: &[u8], value: &[u8], expire: Option<i64>) -> Result<(), Duplicate> {
         let ttl = expire.map_or(FieldTtl::Clear, FieldTtl::At);
         let is_new = hash::set(&mut self.entry.edit(), name, value, ttl, self.limits.hash, self.limits.seed);
         self.count_element();

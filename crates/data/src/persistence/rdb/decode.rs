@@ -58,7 +58,7 @@ pub fn payload(payload: &[u8], head: Head<'_>, limits: &BuildLimits) -> Result<O
 }
 
 /// Decodes values into entries, reusing its buffers.
-pub struct Decoder {
+pub(crate) struct Decoder {
     limits: BuildLimits,
     elements: Texts,
     scores: Vec<f64>,
@@ -85,7 +85,7 @@ enum FieldForm {
 
 impl Decoder {
     /// A decoder that makes encodings within these limits.
-    pub fn new(limits: BuildLimits) -> Decoder {
+    pub(crate) fn new(limits: BuildLimits) -> Decoder {
         Decoder { limits, elements: Texts::default(), scores: Vec::new(), blob: Vec::new(), templates: BTreeMap::new() }
     }
 
@@ -93,7 +93,7 @@ impl Decoder {
     ///
     /// # Errors
     /// If the value is malformed.
-    pub fn value(
+    pub(crate) fn value(
         &mut self,
         reader: &mut Reader<'_>,
         kind: u8,
@@ -258,7 +258,7 @@ impl Decoder {
     ///
     /// # Errors
     /// As `value`.
-    pub fn template(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
+    pub(crate) fn template(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
         self.templates.insert(reader.number()?, read_names(reader)?);
         Ok(())
     }

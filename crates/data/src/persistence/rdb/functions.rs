@@ -8,7 +8,7 @@ use super::reader::Reader;
 use super::{VERSION_OLDEST, opcode};
 
 /// Appends a library.
-pub fn write(out: &mut impl Out, code: &[u8]) {
+pub(crate) fn write(out: &mut impl Out, code: &[u8]) {
     out.buffer().push(opcode::FUNCTION);
     encode::string(out, code, Compression::Lzf);
 }

@@ -6,7 +6,7 @@
 /// u32 bytes, u32 offset of the last entry, u16 count (65535: unknown), entries, 0xFF
 /// entry: length of the one before (1 byte, or 0xFE and 4), encoding, content
 /// ```
-pub fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn ziplist(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let header = bytes.get(..10)?;
     let total = u32::from_le_bytes(header[..4].try_into().ok()?) as usize;
     let tail = u32::from_le_bytes(header[4..8].try_into().ok()?) as usize;

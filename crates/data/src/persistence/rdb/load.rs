@@ -161,17 +161,17 @@ pub struct LoadReport {
     /// Empty collections that were skipped.
     pub empty_keys_skipped: u64,
     /// Did the file record idle times?
-    pub notes_idle: bool,
+    pub(crate) notes_idle: bool,
     /// Did the file record access frequencies?
-    pub notes_frequency: bool,
+    pub(crate) notes_frequency: bool,
     /// Whether the file ends in a checksum. None until the end is read, and for RDB versions without checksums.
-    pub has_checksum: Option<bool>,
+    pub(crate) has_checksum: Option<bool>,
     /// AUX fields in file order.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
     /// The `cluster-pinned-databases` with which the keys were written.
     pub pinned: PinnedDatabases,
     /// The version in the header.
-    pub version: u32,
+    pub(crate) version: u32,
     /// Bytes read.
     pub bytes: u64,
 }
@@ -208,7 +208,7 @@ pub enum Item {
 
 /// The part of the RDB file that is being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doing {
+pub(crate) enum Doing {
     Start,
     ReadType,
     ReadExpire,
@@ -223,7 +223,7 @@ pub enum Doing {
 
 impl Doing {
     /// The name that redis-check-rdb prints.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Doing::Start => "start",
             Doing::ReadType => "read-type",
@@ -313,7 +313,7 @@ impl<'a> RdbLoader<'a> {
     }
 
     /// The key hasher of the destination tables.
-    pub fn hasher(&self) -> KeyHasher {
+    pub(crate) fn hasher(&self) -> KeyHasher {
         self.options.hasher
     }
 
@@ -328,7 +328,7 @@ impl<'a> RdbLoader<'a> {
     }
 
     /// The memory usage of the server that wrote the file, once its `used-mem` field is read.
-    pub fn used_mem(&self) -> Option<u64> {
+    pub(crate) fn used_mem(&self) -> Option<u64> {
         let (_, value) = self.report.aux.iter().find(|(name, _)| name == b"used-mem")?;
         std::str::from_utf8(value).ok()?.parse().ok()
     }

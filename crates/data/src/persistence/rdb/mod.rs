@@ -55,10 +55,10 @@ pub fn version_of(kind: u8) -> u16 {
 
 /// Type bytes.
 pub mod code {
-    pub const STRING: u8 = 0;
+    pub(crate) const STRING: u8 = 0;
     pub const LIST: u8 = 1;
     pub const SET: u8 = 2;
-    pub const ZSET: u8 = 3;
+    pub(crate) const ZSET: u8 = 3;
     pub const HASH: u8 = 4;
     pub const ZSET_2: u8 = 5;
     pub(crate) const MODULE_2: u8 = 7;
@@ -68,7 +68,7 @@ pub mod code {
     pub(crate) const ZSET_ZIPLIST: u8 = 12;
     pub(crate) const HASH_ZIPLIST: u8 = 13;
     pub(crate) const LIST_QUICKLIST: u8 = 14;
-    pub const STREAM: u8 = 15;
+    pub(crate) const STREAM: u8 = 15;
     pub(crate) const HASH_LISTPACK: u8 = 16;
     pub(crate) const ZSET_LISTPACK: u8 = 17;
     pub(crate) const LIST_QUICKLIST_2: u8 = 18;
@@ -80,7 +80,7 @@ pub mod code {
     pub(crate) const HASH_LISTPACK_EX: u8 = 25;
     pub(crate) const STREAM_4: u8 = 26;
     pub(crate) const STREAM_5: u8 = 27;
-    pub const ARRAY: u8 = 28;
+    pub(crate) const ARRAY: u8 = 28;
     pub(crate) const HASH_TEMPLATE_LISTPACK: u8 = 29;
     pub(crate) const HASH_TEMPLATE_LISTPACK_REF: u8 = 30;
     pub(crate) const HASH_TEMPLATE_ARRAY: u8 = 31;
@@ -93,7 +93,7 @@ pub mod code {
 /// How an element of an array is written.
 pub mod element {
     pub(crate) const LONG: u8 = 0;
-    pub const INT: u8 = 1;
+    pub(crate) const INT: u8 = 1;
     pub(crate) const FLOAT: u8 = 2;
     pub(crate) const SHORT: u8 = 3;
 }
@@ -106,17 +106,17 @@ pub mod opcode {
     pub(crate) const COMMAND: u8 = 0xf2;
     pub(crate) const ARRIVAL: u8 = 0xf3;
     pub(crate) const SLOT_INFO: u8 = 0xf4;
-    pub const FUNCTION: u8 = 0xf5;
+    pub(crate) const FUNCTION: u8 = 0xf5;
     pub(crate) const FUNCTION_OLD: u8 = 0xf6;
     pub(crate) const MODULE_AUX: u8 = 0xf7;
-    pub const IDLE: u8 = 0xf8;
+    pub(crate) const IDLE: u8 = 0xf8;
     pub(crate) const FREQUENCY: u8 = 0xf9;
-    pub const AUX: u8 = 0xfa;
+    pub(crate) const AUX: u8 = 0xfa;
     pub(crate) const RESIZE_DB: u8 = 0xfb;
     pub(crate) const EXPIRE_MS: u8 = 0xfc;
     pub(crate) const EXPIRE_S: u8 = 0xfd;
     pub(crate) const SELECT_DB: u8 = 0xfe;
-    pub const EOF: u8 = 0xff;
+    pub(crate) const EOF: u8 = 0xff;
 }
 
 /// The error message for truncated input.

@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The offset of the next byte.
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.start + self.at as u64
     }
 
@@ -128,22 +128,22 @@ impl<'a> Reader<'a> {
     }
 
     /// The I/O error that caused the last failure, if any.
-    pub fn take_failure(&mut self) -> Option<std::io::Error> {
+    pub(crate) fn take_failure(&mut self) -> Option<std::io::Error> {
         self.failure.take()
     }
 
     /// An error at the current offset.
-    pub fn bad(&self, what: &'static str) -> BadFormat {
+    pub(crate) fn bad(&self, what: &'static str) -> BadFormat {
         BadFormat { offset: self.offset() as usize, what }
     }
 
     /// An upper bound of the remaining bytes.
-    pub fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.end.map_or(u64::MAX, |end| end.saturating_sub(self.offset()))
     }
 
     /// The checksum of all that was read so far.
-    pub fn checksum(&mut self) -> u64 {
+    pub(crate) fn checksum(&mut self) -> u64 {
         self.crc = crc::crc64(self.crc, &self.window[self.summed..self.at]);
         self.summed = self.at;
         self.crc
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Is everything read?
-    pub fn is_at_end(&mut self) -> bool {
+    pub(crate) fn is_at_end(&mut self) -> bool {
         self.at == self.window.len() && self.fill(1).is_err() && self.failure.is_none()
     }
 
@@ -213,7 +213,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// As `take`.
     #[inline]
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], BadFormat> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], BadFormat> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the remaining input cannot hold that many.
-    pub fn count(&mut self, least: u64) -> Result<usize, BadFormat> {
+    pub(crate) fn count(&mut self, least: u64) -> Result<usize, BadFormat> {
         let count = self.number()?;
         if count > self.left() / least {
             return Err(self.bad("more elements than bytes"));

@@ -107,7 +107,7 @@ pub struct RdbOptions {
 
 impl RdbOptions {
     /// The file's nine-byte signature, with the oldest RDB version that can represent the data.
-    pub fn signature(&self) -> String {
+    pub(crate) fn signature(&self) -> String {
         match (self.form, self.size.has_field_expiry) {
             (Form::Redis70, _) => format!("REDIS{VERSION_OLDEST:04}"),
             (Form::Redis, _) if self.aux.iter().any(|(name, _)| *name == FEATURES_FIELD) => {

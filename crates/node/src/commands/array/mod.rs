@@ -18,7 +18,7 @@ use crate::types::stream::parse_part;
 pub(super) const ARRAYS: &str = "The array type";
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     ARSET,
     ARMSET,
     ARINSERT,

@@ -13,7 +13,7 @@ use crate::state::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
 /// The commands of this family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     get::GET,
     write::SET,
     write::ABSENT,

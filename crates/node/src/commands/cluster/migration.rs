@@ -176,7 +176,7 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     // Start the migrations in reverse order, because listings show the most recently started one first.
     for (slots, target, login) in groups.into_iter().rev() {
-        export::begin_as(cx.server, slots, target, task.take(), login);
+        export::begin(cx.server, slots, target, task.take(), login);
     }
     cx.reply.ok();
     Ok(Outcome::Done)

@@ -15,7 +15,7 @@ use crate::spec::*;
 use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] =
+pub(crate) const COMMANDS: &[Command] =
     &[connection::ASKING, CLUSTER, scan::CLUSTERSCAN, connection::READONLY, connection::READWRITE, slots::TRIMSLOTS];
 
 const CLUSTER: Command = Command {

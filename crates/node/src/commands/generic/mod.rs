@@ -16,7 +16,7 @@ use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     COPY,
     DEL,
     EXISTS,

@@ -204,9 +204,9 @@ pub(in crate::commands) fn expire_separately(propagation: &mut Propagation, is_n
 
 /// The options and results of one SCAN or CLUSTERSCAN call.
 pub(in crate::commands) struct Walk<'a> {
-    pub pattern: Option<&'a [u8]>,
+    pub(crate) pattern: Option<&'a [u8]>,
     /// The value of the TYPE option.
-    pub type_: Option<&'a [u8]>,
+    pub(crate) type_: Option<&'a [u8]>,
     is_blessed_only: bool,
     /// The option UNFILTERED: the caller needs every key.
     refuses_filter: bool,

@@ -19,7 +19,7 @@ use crate::types::hash::{self, HashRef};
 use crate::types::hash_template::{TemplateRange, restore_template};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     HSET,
     HSETNX,
     HMSET,

@@ -491,7 +491,7 @@ fn hscan(cx: &mut DataContext<'_>) -> CommandResult {
         }
     };
     let next = match hash {
-        HashRef::Dict(dict) => dict.scan_short(cursor, options.count, |field| visit(Field::from(field))),
+        HashRef::Dict(dict) => dict.scan(cursor, options.count, |field| visit(Field::from(field))),
         HashRef::Packed(..) | HashRef::Template(..) => {
             hash.iter().for_each(visit);
             0

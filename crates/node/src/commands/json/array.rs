@@ -16,7 +16,7 @@ use super::{
 };
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[JSON_ARRAPPEND, JSON_ARRINDEX, JSON_ARRINSERT, JSON_ARRPOP, JSON_ARRTRIM];
+pub(crate) const COMMANDS: &[Command] = &[JSON_ARRAPPEND, JSON_ARRINDEX, JSON_ARRINSERT, JSON_ARRPOP, JSON_ARRTRIM];
 
 const NOT_AN_ARRAY: &str = " or not an array";
 /// Inserting an element is charged to the command's work budget like copying this many bytes.

@@ -13,7 +13,7 @@ use super::reply::{self, Format};
 use super::{KEY_AND_OPTIONAL_PATH, LEGACY_ROOT, READ, READ_KEY, budget, lookup, no_path, path_at, wrong_arity};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[JSON_GET, JSON_MGET, JSON_RESP];
+pub(crate) const COMMANDS: &[Command] = &[JSON_GET, JSON_MGET, JSON_RESP];
 
 const COMPLEXITY: &str = "O(N), N the size of the values, or of the document for a path with wildcards or filters";
 

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[JSON_ARRLEN, JSON_DEBUG, JSON_OBJKEYS, JSON_OBJLEN, JSON_STRLEN, JSON_TYPE];
+pub(crate) const COMMANDS: &[Command] = &[JSON_ARRLEN, JSON_DEBUG, JSON_OBJKEYS, JSON_OBJLEN, JSON_STRLEN, JSON_TYPE];
 
 const JSON_TYPE: Command = Command {
     info: CommandInfo {

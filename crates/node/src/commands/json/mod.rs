@@ -81,7 +81,7 @@ impl Update<'_> {
     ) -> Result<Vec<Option<T>>, CommandError> {
         let mut budget = budget(cx);
         let results = modify(cx, &mut budget, |document, budget| {
-            document.update_with_container(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
+            document.update(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
         })?;
         let results = results.ok_or_else(no_key)?;
         finish(cx, cx.argv[1], results.iter().any(Option::is_some).then_some(self.event), &budget);

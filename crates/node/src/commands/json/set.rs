@@ -18,7 +18,7 @@ use super::{
 };
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[JSON_CLEAR, JSON_DEL, JSON_FORGET, JSON_MERGE, JSON_MSET, JSON_SET];
+pub(crate) const COMMANDS: &[Command] = &[JSON_CLEAR, JSON_DEL, JSON_FORGET, JSON_MERGE, JSON_MSET, JSON_SET];
 
 const WRITE_COMPLEXITY: &str = "O(M+N), M the size of the old values and N that of the new ones";
 const REMOVE_COMPLEXITY: &str =

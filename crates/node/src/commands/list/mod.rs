@@ -23,7 +23,7 @@ use crate::types::list_compression::compress_list;
 use super::elements::{negation_overflow, reply_element};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     transfer::BLMOVE,
     transfer::BLMOVEM,
     pop::BLMPOP,

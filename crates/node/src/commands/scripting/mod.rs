@@ -17,7 +17,7 @@ use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerConte
 use super::help;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] =
+pub(crate) const COMMANDS: &[Command] =
     &[EVAL, EVAL_RO, EVALSHA, EVALSHA_RO, functions::FCALL, functions::FCALL_RO, functions::FUNCTION, SCRIPT];
 
 const EVAL_FLAGS: Flags = Flags::MOVABLEKEYS

@@ -15,7 +15,7 @@ use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, Server
 
 use super::{GROWING_WRITE, READ, WRITE, idempotent, is_replayed};
 
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     FT_CREATE,
     FT_ALTER,
     FT_DROPINDEX,

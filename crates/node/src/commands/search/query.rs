@@ -13,7 +13,7 @@ use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
 use super::READ;
 
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     FT_SEARCH,
     FT_AGGREGATE,
     FT_INFO,

@@ -13,7 +13,7 @@ use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, cont
 
 use super::{READ, is_replayed};
 
-pub const COMMANDS: &[Command] = &[FT_READ, FT_WRITE, FT_VERSION];
+pub(crate) const COMMANDS: &[Command] = &[FT_READ, FT_WRITE, FT_VERSION];
 
 const INTERNAL: Flags = Flags::MODULE.or(Flags::ADMIN).or(Flags::NOSCRIPT);
 

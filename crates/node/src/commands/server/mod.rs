@@ -21,7 +21,7 @@ use crate::state::{
 };
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     backup::BACKUP,
     persistence::BGREWRITEAOF,
     persistence::BGSAVE,

@@ -24,7 +24,7 @@ use crate::types::set_expiry::Member;
 use crate::types::subkey;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     SADD,
     SREM,
     SMOVE,
@@ -603,7 +603,7 @@ fn sscan(cx: &mut DataContext<'_>) -> CommandResult {
         }
     };
     let next = match SetRef::of(entry) {
-        Some(SetRef::Dict(dict)) => dict.scan_short(cursor, options.count, |member| visit(member.into())),
+        Some(SetRef::Dict(dict)) => dict.scan(cursor, options.count, |member| visit(member.into())),
         _ => {
             for member in subkey::members(entry) {
                 visit(member);

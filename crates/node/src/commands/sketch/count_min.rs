@@ -228,11 +228,10 @@ fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandRes
         [] => CELL_SIZE,
         _ => return Err(wrong_arity(cx.argv)),
     };
-    let sketch =
-        CountMin::with_cell_size(width, depth, cell_size, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
-            CreateError::Invalid => error("CMS: invalid init arguments"),
-            CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
-        })?;
+    let sketch = CountMin::new(width, depth, cell_size, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
+        CreateError::Invalid => error("CMS: invalid init arguments"),
+        CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
+    })?;
     let width = width.to_string();
     let depth = depth.to_string();
     let mut argv = vec![&b"CMS.INITBYDIM"[..], cx.argv[1], width.as_bytes(), depth.as_bytes()];

@@ -310,7 +310,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             let since = idmp_cutoff_for_write(stream, now, is_repeated);
             record_idempotency_id(stream, producer, name, id, since);
         }
-        let trimmed = trim.map(|trim| stream.trim_entries(trim)).unwrap_or_default();
+        let trimmed = trim.map(|trim| stream.trim(trim)).unwrap_or_default();
         if !argv.is_empty() {
             options.trim.rewrite_as_exact(stream, trimmed, &mut argv);
         }

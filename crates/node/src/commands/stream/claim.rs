@@ -84,11 +84,11 @@ const COUNT_LIKELY_MAX: usize = 1 << 40;
 
 /// A change to a pending entry, which is propagated as its result.
 pub(super) struct Claimed {
-    pub id: StreamId,
-    pub time: i64,
-    pub deliveries: u64,
+    pub(crate) id: StreamId,
+    pub(crate) time: i64,
+    pub(crate) deliveries: u64,
     /// The former owner, if the stream entry was deleted and is therefore no longer pending.
-    pub dropped_from: Option<Name>,
+    pub(crate) dropped_from: Option<Name>,
 }
 
 /// Propagates the owner and delivery time of a pending entry. If the stream entry was deleted, replay removes the

@@ -109,8 +109,8 @@ pub(super) fn record_deleted(cx: &mut DataContext<'_>, key: &[u8], deleted: u64)
 
 /// The IDs of XDELEX and XACKDEL, and the policy for pending entries that refer to them.
 pub(super) struct IdsOptions<'a> {
-    pub references: References,
-    pub ids: &'a [&'a [u8]],
+    pub(crate) references: References,
+    pub(crate) ids: &'a [&'a [u8]],
 }
 
 impl<'a> IdsOptions<'a> {
@@ -145,7 +145,7 @@ impl<'a> IdsOptions<'a> {
 pub(super) struct Removals {
     /// The pending entries that each group has lost.
     acknowledged: BTreeMap<Vec<u8>, Vec<StreamId>>,
-    pub deleted: Vec<StreamId>,
+    pub(crate) deleted: Vec<StreamId>,
 }
 
 impl Removals {
@@ -247,7 +247,7 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
     let trimmed = match write_entry(&mut cx.db, key)? {
         Some(mut entry) => match stream::write(&mut entry) {
             Some(stream) => {
-                let trimmed = stream.trim_entries(trim);
+                let trimmed = stream.trim(trim);
                 options.rewrite_as_exact(stream, trimmed, &mut argv);
                 trimmed.count
             }

@@ -22,7 +22,7 @@ use crate::types::stream::{self, parse_id, parse_id_or_end};
 use super::elements::reply_element;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     pending::XACK,
     pending::XACKDEL,
     add::XADD,

@@ -23,7 +23,7 @@ use crate::types::bitmap::new_bytes;
 use crate::types::string_edit::change_ranges;
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     APPEND,
     number::DECR,
     number::DECRBY,

@@ -21,7 +21,7 @@ use crate::types::vectors::{self, DIM_MAX};
 pub(super) const VECTOR_SETS: &str = "The vector set type";
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     add::VADD,
     VCARD,
     VDIM,

@@ -25,7 +25,7 @@ use crate::types::lookup::Lookup;
 use crate::types::zset::{self, Change, ZsetRef};
 
 /// The commands of this family.
-pub const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     ZADD,
     ZINCRBY,
     ZREM,
@@ -287,17 +287,17 @@ fn delete_if_empty(cx: &mut DataContext<'_>, key: &[u8]) {
 #[derive(Clone, Copy, Default)]
 pub(super) struct AddFlags {
     /// Only add new members.
-    pub nx: bool,
+    pub(crate) nx: bool,
     /// Only update existing members.
-    pub xx: bool,
+    pub(crate) xx: bool,
     /// Only increase scores; new members are still added.
-    pub gt: bool,
+    pub(crate) gt: bool,
     /// Only decrease scores; new members are still added.
-    pub lt: bool,
+    pub(crate) lt: bool,
     /// Count changed members, too.
-    pub ch: bool,
+    pub(crate) ch: bool,
     /// Add to the score.
-    pub incr: bool,
+    pub(crate) incr: bool,
 }
 
 impl AddFlags {
@@ -591,7 +591,7 @@ fn zscan(cx: &mut DataContext<'_>) -> CommandResult {
     let next = match zset {
         // Redis prints the scores of large sorted sets with 17 digits here, and only here.
         ZsetRef::Tree(zset) => {
-            zset.scan_short(cursor, options.count, |score, member| visit(member, number::format_17g(score)))
+            zset.scan(cursor, options.count, |score, member| visit(member, number::format_17g(score)))
         }
         ZsetRef::Packed(_) => {
             let mut digits = itoa::Buffer::new();

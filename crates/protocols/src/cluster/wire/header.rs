@@ -19,7 +19,7 @@ pub struct MessageFlags(pub u8);
 
 impl MessageFlags {
     /// The sender has paused writes, so its offset is final.
-    pub const PAUSED: MessageFlags = MessageFlags(1);
+    pub(crate) const PAUSED: MessageFlags = MessageFlags(1);
     /// The sender requests a vote even though its master may not have failed.
     pub(crate) const FORCE_ACK: MessageFlags = MessageFlags(2);
     /// The sender understands extensions, and may have sent some.
@@ -31,12 +31,12 @@ impl MessageFlags {
     }
 
     /// The flags that are not in `other`.
-    pub const fn without(self, other: MessageFlags) -> MessageFlags {
+    pub(crate) const fn without(self, other: MessageFlags) -> MessageFlags {
         MessageFlags(self.0 & !other.0)
     }
 
     /// Whether any flag of `other` is set.
-    pub const fn has(self, other: MessageFlags) -> bool {
+    pub(crate) const fn has(self, other: MessageFlags) -> bool {
         self.0 & other.0 != 0
     }
 }

@@ -91,7 +91,7 @@ impl Voter {
 
 impl Record {
     /// Is synchronous replication in effect? A record without members turns it off.
-    pub fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         !self.members.is_empty()
     }
 
@@ -131,7 +131,7 @@ impl Register {
     }
 
     /// Merges the newer fields of `other`. Returns true if anything changed.
-    pub fn merge(&mut self, other: &Register) -> bool {
+    pub(crate) fn merge(&mut self, other: &Register) -> bool {
         let has_newer_record = other.version() > self.version();
         if has_newer_record {
             self.record.clone_from(&other.record);

@@ -8,7 +8,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::slot::SLOTS;
 
 /// The maximum length of a message. It is enough for the voters of the largest cluster.
-pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The argument of the PING by which a master asks its replicas to open their acknowledgement links.
 pub const LINK_REQUEST: &[u8] = b"sync-replication";
 /// Counters above this are refused, so that incrementing one never overflows.
@@ -109,7 +109,7 @@ impl Message {
 
 impl Heartbeat {
     /// Parses a line without its line ending. None if it is not a heartbeat.
-    pub fn parse(line: &[u8]) -> Option<Heartbeat> {
+    pub(crate) fn parse(line: &[u8]) -> Option<Heartbeat> {
         let heartbeat: Heartbeat = parse_json(line.strip_prefix(b"+SYNC ")?)?;
         (is_word(&heartbeat.shard) && is_valid(&heartbeat.register)).then_some(heartbeat)
     }

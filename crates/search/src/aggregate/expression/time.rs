@@ -35,10 +35,10 @@ const MONTHS: [&str; 12] = [
 
 /// A Unix time with its date. Months and days count from 1.
 pub(crate) struct DateTime {
-    pub unix: i64,
-    pub year: i64,
-    pub month: i64,
-    pub day: i64,
+    pub(crate) unix: i64,
+    pub(crate) year: i64,
+    pub(crate) month: i64,
+    pub(crate) day: i64,
     /// The same day in the cycle that begins in 1970.
     date: Date,
 }

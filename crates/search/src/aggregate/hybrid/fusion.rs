@@ -9,11 +9,11 @@ use crate::schema::Metric;
 pub(crate) type Ranks = [Option<(usize, f64)>; 2];
 
 pub(crate) struct Fusion {
-    pub method: Method,
-    pub metric: Metric,
+    pub(crate) method: Method,
+    pub(crate) metric: Metric,
     /// The names of the two searches in explanations.
-    pub labels: [String; 2],
-    pub explains: bool,
+    pub(crate) labels: [String; 2],
+    pub(crate) explains: bool,
 }
 
 #[derive(Clone, Copy)]

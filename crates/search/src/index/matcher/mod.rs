@@ -41,18 +41,18 @@ const SPANS_NS_PER_RECORD_BYTE: usize = 500;
 
 /// A document that matches.
 pub struct Match<'a> {
-    pub doc: DocId,
-    pub score: f64,
+    pub(crate) doc: DocId,
+    pub(crate) score: f64,
     /// The document's vector distances, in the order of `Matcher::distance_names`; NaN where a distance does not apply.
-    pub distances: &'a [f64],
+    pub(crate) distances: &'a [f64],
 }
 
 /// An indexed word of a document.
 pub struct Word<'a> {
-    pub field: FieldId,
-    pub bytes: &'a [u8],
+    pub(crate) field: FieldId,
+    pub(crate) bytes: &'a [u8],
     /// Does this occurrence match the query?
-    pub is_match: bool,
+    pub(crate) is_match: bool,
 }
 
 /// A running query.
@@ -107,22 +107,11 @@ enum Origin {
 }
 
 impl Matcher {
-    /// Compiles a query for matching. Without a scorer, all scores are zero. `language` selects the stemmer for the
-    /// query's words.
+    /// Compiles a query for matching, with the options of its request.
     ///
     /// # Errors
     /// If a wildcard pattern or a fuzzy term is too long.
-    pub fn new(
-        index: &Index,
-        query: &Query,
-        scorer: Option<Scorer>,
-        language: Language,
-    ) -> Result<Matcher, CommandError> {
-        Matcher::compile(index, query, scorer, language, Expander::default())
-    }
-
-    /// Like `new`, with all options of a request.
-    pub(crate) fn of(
+    pub(crate) fn new(
         index: &Index,
         query: &Query,
         options: &QueryOptions,
@@ -136,7 +125,7 @@ impl Matcher {
         Ok(Matcher { rescoring: rescorer.map(|rescorer| Rescoring::new(rescorer, options)), survey, ..compile()? })
     }
 
-    fn compile(
+    pub(super) fn compile(
         index: &Index,
         query: &Query,
         scorer: Option<Scorer>,
@@ -172,7 +161,7 @@ impl Matcher {
 
     /// Passes each match that has not expired and that `scope` allows to `sink`, which may spend budget too. KNN
     /// matches are passed nearest first, and `scope` filters the documents before the k nearest are chosen.
-    pub fn step(
+    pub(crate) fn step(
         &mut self,
         index: &Index,
         scope: Scope<'_>,
@@ -211,7 +200,7 @@ impl Matcher {
     ///
     /// # Errors
     /// If finding the matching words exceeds the work limit.
-    pub fn words<'a>(
+    pub(crate) fn words<'a>(
         &mut self,
         index: &'a Index,
         key: &[u8],

@@ -36,11 +36,11 @@ pub(crate) struct Operator {
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     /// An upper bound on the number of documents in the operator's bitmaps.
-    pub estimate: usize,
+    pub(crate) estimate: usize,
     /// The total number of postings that the operator reads.
-    pub postings: usize,
+    pub(crate) postings: usize,
     /// Are the operator's bitmaps free of false positives?
-    pub is_exact: bool,
+    pub(crate) is_exact: bool,
 }
 
 enum Kind {
@@ -66,14 +66,14 @@ enum Kind {
 }
 
 pub(crate) struct Compiler<'a> {
-    pub index: &'a Index,
-    pub language: Language,
-    pub expander: Expander,
+    pub(crate) index: &'a Index,
+    pub(crate) language: Language,
+    pub(crate) expander: Expander,
     /// The number of synonyms that words have been expanded to.
-    pub synonym_count: usize,
-    pub distance_names: Vec<Vec<u8>>,
+    pub(crate) synonym_count: usize,
+    pub(crate) distance_names: Vec<Vec<u8>>,
     /// Does the query have a negation or a test for a missing field?
-    pub matches_absence: bool,
+    pub(crate) matches_absence: bool,
 }
 
 impl Compiler<'_> {

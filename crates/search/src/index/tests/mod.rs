@@ -47,7 +47,7 @@ fn matcher_of(index: &Index, text: &str, scorer: Option<Scorer>) -> Matcher {
     let mut options = QueryOptions::default();
     options.dialect = 2;
     let query = Query::parse(text.as_bytes(), index.schema(), &options).unwrap();
-    Matcher::new(index, &query, scorer, index.schema().language).unwrap()
+    Matcher::compile(index, &query, scorer, index.schema().language, Default::default()).unwrap()
 }
 
 /// The keys and scores of the matches, and the number of steps.

@@ -200,7 +200,7 @@ impl Model {
     /// Runs a query in small steps, with the given number of writes after each. Returns the matches and the keys
     /// written.
     fn run(&mut self, query: &Query, scorer: Option<Scorer>, writes: usize) -> (Vec<Found>, BTreeSet<Vec<u8>>) {
-        let mut matcher = Matcher::new(&self.index, query, scorer, Language::English).unwrap();
+        let mut matcher = Matcher::compile(&self.index, query, scorer, Language::English, Default::default()).unwrap();
         let scope = Scope { now_ms: NOW_MS, read: &|_| None, allows: Some(&is_allowed) };
         let (mut found, mut written) = (Vec::new(), BTreeSet::new());
         let step_ns = 1 + self.rng.below(self.key_count * 20) as usize;

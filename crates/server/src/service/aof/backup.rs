@@ -299,7 +299,7 @@ fn remove_aof_files(persistence: &mut Persistence, host: &dyn Host) {
 }
 
 /// Aborts the backup in progress, if any, and removes its files.
-pub fn fail(server: &mut Server, why: &str) {
+pub(crate) fn fail(server: &mut Server, why: &str) {
     interrupt(server, Failure::new(why));
 }
 

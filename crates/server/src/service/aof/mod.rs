@@ -87,7 +87,7 @@ const SYNC_BACKOFF_US_MAX: u64 = 128_000;
 const POSTPONE_US: u64 = 2 * SECOND_US;
 
 /// The file names, from the configuration.
-pub fn names(config: &Config) -> Names {
+pub(crate) fn names(config: &Config) -> Names {
     Names::new(Path::new(config.appenddirname.display().as_ref()), &config.appendfilename.0)
 }
 
@@ -216,7 +216,7 @@ fn open_last_incremental(
         let name = manifest.new_incremental(names, propagation.offset().0);
         log::notice(&format!("Creating AOF incr file {} on server start", String::from_utf8_lossy(&name)));
         let file = disk.create(&names.path(&name))?;
-        return Ok(Writer::with_checksum(file, 0, checksum.lock().next_file()));
+        return Ok(Writer::new(file, 0, checksum.lock().next_file()));
     };
     log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
     let path = names.path(&last.name);
@@ -224,12 +224,12 @@ fn open_last_incremental(
     let len = disk.size(&path)?;
     let end_offset = manifest.reopen_last_incremental(len);
     propagation.resume(PropagationOffset(end_offset));
-    Ok(Writer::with_checksum(file, len, checksum.lock().clone()))
+    Ok(Writer::new(file, len, checksum.lock().clone()))
 }
 
 /// Waits briefly for the fsync that this turn requested, if replies depend on it and recent fsyncs were fast. Returns
 /// true if it has completed.
-pub fn wait_for_quick_sync(server: &mut Server) -> bool {
+pub(crate) fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
     let has_waiting_replies = !server.waiters.held.is_empty() && aof.holds_replies;
@@ -462,7 +462,7 @@ fn request_sync(cx: &mut PersistenceContext<'_>) {
 /// Handles the results of the background job.
 /// These are disk errors, installed rewrites, a backup's hard links (*pins*), and completed fsyncs. Also releases the
 /// durable epochs, and wakes the clients whose requests the job has executed.
-pub fn settle(server: &mut Server) {
+pub(crate) fn settle(server: &mut Server) {
     let Some(background) = &server.persistence.aof.background else { return };
     if background.is_gone() {
         replace_background(server);

@@ -244,7 +244,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     let file = disk.create(&aof.names.path(&name))?;
     let checksum = aof.writer.as_ref().map(|old| old.checksum().next_file()).unwrap_or_default();
     let file_len = 0;
-    let old = aof.writer.replace(Writer::with_checksum(file, file_len, checksum));
+    let old = aof.writer.replace(Writer::new(file, file_len, checksum));
     // The first command in the new file must be preceded by a SELECT.
     server.propagation.forget_selected();
     // The manifest must not list a temporary file until `commit` installs it together with its base.

@@ -314,7 +314,7 @@ pub(crate) fn disk_queue(replication: &mut Replication, host: &mut dyn Host) -> 
     if let Some(queue) = &replication.disk_queue {
         return Ok(queue.clone());
     }
-    let (queue, worker) = DiskQueue::with_budget(host.wake(), replication.disk_budget().clone());
+    let (queue, worker) = DiskQueue::new(host.wake(), replication.disk_budget().clone());
     host.spawn("replica-disk", Box::new(worker))?;
     Ok(replication.disk_queue.insert(queue).clone())
 }

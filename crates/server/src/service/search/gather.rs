@@ -24,7 +24,7 @@ pub(super) struct Gather {
     /// The results of the first round, once it is complete.
     partials: Vec<Partial>,
     /// The masters of the second round, which may own no slots yet.
-    pub targets: Vec<NodeId>,
+    pub(crate) targets: Vec<NodeId>,
 }
 
 impl Gather {

@@ -18,9 +18,9 @@ const NEW_INDEX_WAIT_US: u64 = 100_000;
 
 /// The keys of a cluster node that a query covers.
 pub(super) struct Coverage<'a> {
-    pub slots: &'a SlotSet,
+    pub(crate) slots: &'a SlotSet,
     /// The keys to exclude, sorted.
-    pub except: &'a [Vec<u8>],
+    pub(crate) except: &'a [Vec<u8>],
 }
 
 /// A query on one index of this server.

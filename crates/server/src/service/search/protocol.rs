@@ -16,7 +16,7 @@ pub use crate::service::sweep::{Prefix, SweepRequest, Swept};
 pub(crate) use crate::service::task::message::Failure;
 pub use crate::service::task::message::{decode, encode};
 
-pub const VERSION: &[u8] = b"1";
+pub(crate) const VERSION: &[u8] = b"1";
 /// The version of a `Query` whose command is not named by its `Kind`, but by its `Caller`.
 pub(crate) const VERSION_BY_CALLER: &[u8] = b"1.1";
 /// The versions that this node accepts.
@@ -54,30 +54,30 @@ pub enum Rule {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Query {
-    pub kind: Kind,
+    pub(crate) kind: Kind,
     /// The stamp of the coordinator's catalog. The shard must have the same catalog.
-    pub stamp: Stamp,
-    pub caller: Caller,
-    pub index: Vec<u8>,
-    pub args: Vec<Vec<u8>>,
+    pub(crate) stamp: Stamp,
+    pub(crate) caller: Caller,
+    pub(crate) index: Vec<u8>,
+    pub(crate) args: Vec<Vec<u8>>,
     /// If set, the query covers only these keys instead of the shard's slots.
-    pub moved: Option<Moved>,
+    pub(crate) moved: Option<Moved>,
     /// Microseconds until the query times out at the coordinator.
-    pub timeout_us: u64,
+    pub(crate) timeout_us: u64,
 }
 
 /// Keys of some slots that have migrated away from the shard that is responsible for those slots in this query.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Moved {
+pub(crate) struct Moved {
     /// The ID of the master that is importing the slots, or now owns them.
-    pub target: Vec<u8>,
-    pub slots: Vec<u16>,
+    pub(crate) target: Vec<u8>,
+    pub(crate) slots: Vec<u16>,
     /// The keys of the documents that the source's result already covers, sorted.
-    pub except: Vec<Vec<u8>>,
+    pub(crate) except: Vec<Vec<u8>>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub enum Response {
+pub(crate) enum Response {
     /// The result for these slots, except for their keys that have moved.
     Rows {
         partial: Partial,

@@ -176,12 +176,8 @@ fn ended_count_max(config: &Config) -> usize {
 }
 
 /// Starts migrating slots to another master. `task` is the target's name for the migration, if the target requested it.
-pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>) {
-    begin_as(server, slots, to, task, None);
-}
-
-/// Like `begin`. If `login` is given, the connection uses that user and password instead of `masterauth`.
-pub fn begin_as(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>, login: Option<[Vec<u8>; 2]>) {
+/// If `login` is given, the connection uses that user and password instead of `masterauth`.
+pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>, login: Option<[Vec<u8>; 2]>) {
     let Some(cluster) = &server.cluster else { return };
     let Some(target) = cluster.nodes().get(to).map(|node| node.id) else { return };
     let source = cluster.nodes().myself().id;
@@ -610,7 +606,7 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(),
     let delay = cx.config.rdb_key_save_delay.max(0) as u64;
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     if export.about.state == MoveState::WaitingToSnapshot {
-        let (encoder, job) = SlotStream::with_ledger(cx.keyspace.ledger(), delay, cx.host.wake(), cx.host.sleep());
+        let (encoder, job) = SlotStream::new(cx.keyspace.ledger(), delay, cx.host.wake(), cx.host.sleep());
         cx.host.spawn("slots", job).map_err(|error| format!("No thread for the keys: {error}"))?;
         export.encoder = Some(encoder);
         export.about.state = MoveState::Snapshotting;

@@ -73,9 +73,9 @@ pub(super) const PINNED_OPTION: &[u8] = b"PINNED-DATABASES";
 /// The arguments of an ESTABLISH request.
 pub struct Proposal {
     /// The master that owns the slots.
-    pub source: NodeId,
+    pub(crate) source: NodeId,
     /// The name of the migration.
-    pub name: String,
+    pub(crate) name: String,
     /// The slots.
     pub slots: SlotSet,
 }

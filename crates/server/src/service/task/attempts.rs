@@ -13,7 +13,7 @@ const RETRY_US_MAX: u64 = 2_000_000;
 /// The deadline of a command, and the delays between its attempts.
 pub(crate) struct Attempts {
     started: MonoTime,
-    pub deadline: MonoTime,
+    pub(crate) deadline: MonoTime,
     failures: u32,
     next_at: MonoTime,
 }

@@ -26,17 +26,17 @@ pub(super) const SERIES_COST: usize = 200;
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Partial {
     /// By key. For TS.QUERYLABELS, the names or values take the place of the keys.
-    pub found: BTreeMap<Vec<u8>, Found>,
+    pub(crate) found: BTreeMap<Vec<u8>, Found>,
     /// The slots that the result covers, except for keys that have moved to `targets`.
-    pub slots: Vec<RangeInclusive<usize>>,
+    pub(crate) slots: Vec<RangeInclusive<usize>>,
     /// The IDs of the masters that are importing slots of this shard key by key.
-    pub targets: Vec<Vec<u8>>,
+    pub(crate) targets: Vec<Vec<u8>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Found {
-    pub labels: Vec<(Vec<u8>, Vec<u8>)>,
-    pub rows: Rows,
+    pub(crate) labels: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(crate) rows: Rows,
 }
 
 pub(super) struct Scan {
@@ -50,7 +50,7 @@ pub(super) struct Scan {
     empty_buckets: u64,
     /// In a cluster, the slots of this node when the scan began.
     slots: Option<SlotSet>,
-    pub holds_slots: bool,
+    pub(crate) holds_slots: bool,
     hold: Option<MigrationHold>,
 }
 

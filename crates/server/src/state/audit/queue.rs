@@ -31,10 +31,10 @@ struct Queue {
 /// The figures for INFO.
 #[derive(Default)]
 pub struct Status {
-    pub events: u64,
-    pub dropped_events: u64,
+    pub(crate) events: u64,
+    pub(crate) dropped_events: u64,
     pub pending_bytes: usize,
-    pub has_failed: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl AuditLog {

@@ -103,17 +103,17 @@ pub enum WaitPlace {
 /// A CLUSTER SETSLOT that waits for the replicas.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotChange {
-    pub client: ClientId,
-    pub slot: Slot,
-    pub action: SlotAction,
+    pub(crate) client: ClientId,
+    pub(crate) slot: Slot,
+    pub(crate) action: SlotAction,
     /// Has the client stopped waiting, because of a timeout or an error?
-    pub is_abandoned: bool,
+    pub(crate) is_abandoned: bool,
     /// The shard that owned the slot when the command arrived.
-    pub owning_shard: Option<NodeId>,
+    pub(crate) owning_shard: Option<NodeId>,
     /// The propagation offset after the command.
-    pub offset: PropagationOffset,
+    pub(crate) offset: PropagationOffset,
     /// The commit epoch in which the command was propagated.
-    pub epoch: CommitEpoch,
+    pub(crate) epoch: CommitEpoch,
 }
 
 /// A handler's request to block its client.
@@ -144,13 +144,13 @@ pub struct Blocked {
     /// Its handler's block request.
     pub block: Block,
     /// The database of its keys.
-    pub db: DbIndex,
+    pub(crate) db: DbIndex,
     /// Its request, to run again.
-    pub argv: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
     /// When the client times out.
-    pub deadline: Option<MonoTime>,
+    pub(crate) deadline: Option<MonoTime>,
     /// When the command runs again though none of its keys changed.
-    pub retry_at: Option<MonoTime>,
+    pub(crate) retry_at: Option<MonoTime>,
 }
 
 impl Blocked {
@@ -210,7 +210,7 @@ impl Blocking {
     }
 
     /// Registers a blocked client.
-    pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
+    pub(crate) fn add(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes += blocked.memory_bytes();
         self.last_serial += 1;
         let class = blocked.block.class();
@@ -235,7 +235,7 @@ impl Blocking {
     }
 
     /// Unregisters a client that is no longer blocked.
-    pub fn remove(&mut self, client: ClientId, blocked: &Blocked) {
+    pub(crate) fn remove(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes = self.bytes.saturating_sub(blocked.memory_bytes());
         let class = blocked.block.class();
         let serial = self.serials.remove(&client).unwrap_or_default();
@@ -273,13 +273,6 @@ impl Blocking {
         }
     }
 
-    /// The clients that wait for a key, the longest waiting first.
-    pub fn of(&self, db: DbIndex, key: &[u8]) -> Vec<ClientId> {
-        let queues = self.by_key.get(&(db, key.to_vec())).into_iter().flatten();
-        let waiters: BTreeSet<_> = queues.flat_map(|queue| &queue.clients).collect();
-        waiters.into_iter().map(|&(_, client)| client).collect()
-    }
-
     /// The longest-waiting client of each class that waits for `key`, keyed by its serial number and ID.
     pub(crate) fn firsts(&self, key: &(DbIndex, Vec<u8>)) -> BTreeMap<(u64, ClientId), WaitClass> {
         let queues = self.by_key.get(key).into_iter().flatten();
@@ -295,13 +288,13 @@ impl Blocking {
     }
 
     /// All keys of a database that clients wait for.
-    pub fn keys_in(&self, db: DbIndex) -> Vec<Vec<u8>> {
+    pub(crate) fn keys_in(&self, db: DbIndex) -> Vec<Vec<u8>> {
         let range = (db, Vec::new())..(DbIndex(db.0 + 1), Vec::new());
         self.by_key.range(range).map(|((_, key), _)| key.clone()).collect()
     }
 
     /// Number of keys that clients wait for.
-    pub fn key_count(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.by_key.len()
     }
 
@@ -311,7 +304,7 @@ impl Blocking {
     }
 
     /// Number of clients with a timeout or a retry.
-    pub fn deadline_count(&self) -> usize {
+    pub(crate) fn deadline_count(&self) -> usize {
         self.deadlines.len()
     }
 

@@ -13,7 +13,7 @@ pub type Fieldsets = BTreeMap<Vec<u8>, Shared<Fieldset>>;
 pub struct Fieldset {
     fields: Vec<(Box<[u8]>, u32)>,
     /// The memory usage, in bytes.
-    pub memory_bytes: usize,
+    pub(crate) memory_bytes: usize,
 }
 
 impl Fieldset {

@@ -129,7 +129,7 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
 
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
 /// message waits until `epoch` is released. Returns false if the client has disconnected.
-pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
+pub(crate) fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
     let Some(index) = server.clients.index_of(id) else { return false };
     match server.clients.at(index) {
         Some(client) if client.flags.has(ClientFlags::CLOSING) => false,

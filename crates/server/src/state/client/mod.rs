@@ -153,22 +153,22 @@ impl ClientFlags {
 
 /// A command queued by MULTI.
 #[derive(Clone, Debug)]
-pub struct QueuedCommand {
+pub(crate) struct QueuedCommand {
     /// The command.
-    pub id: CommandId,
+    pub(crate) id: CommandId,
     /// The request.
-    pub argv: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
 }
 
 /// A transaction between MULTI and EXEC.
 #[derive(Clone, Debug, Default)]
 pub struct MultiState {
     /// The commands queued so far.
-    pub queue: Vec<QueuedCommand>,
+    pub(crate) queue: Vec<QueuedCommand>,
     /// The total length of the queued commands' arguments.
-    pub bytes: usize,
+    pub(crate) bytes: usize,
     /// The allocated size of the arguments.
-    pub allocated: usize,
+    pub(crate) allocated: usize,
 }
 
 /// A connection.

@@ -34,7 +34,7 @@ pub struct Pause {
     /// When the pause must next be re-evaluated; `None` if nothing is paused.
     pub until: Option<MonoTime>,
     /// Are only writes held back?
-    pub writes_only: bool,
+    pub(crate) writes_only: bool,
     /// The pause of each cause, as `(until, writes_only)`. The fields above are derived from these.
     causes: [Option<(MonoTime, bool)>; CAUSES.len()],
 }
@@ -56,7 +56,7 @@ impl Pause {
     }
 
     /// The effective cause of the pause, as INFO names it.
-    pub fn reason(&self, now: MonoTime) -> &'static str {
+    pub(crate) fn reason(&self, now: MonoTime) -> &'static str {
         let active = |at: &usize| self.causes[*at].is_some_and(|(until, _)| until > now);
         (0..CAUSES.len()).rev().find(active).map_or("none", |at| CAUSES[at].1)
     }

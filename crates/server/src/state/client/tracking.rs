@@ -38,7 +38,7 @@ pub struct TrackingOptions {
     /// The client's prefixes. No prefix starts with another one, unless that other prefix is empty.
     pub prefixes: BTreeSet<Vec<u8>>,
     /// Bytes of memory that the prefixes take.
-    pub prefix_bytes: usize,
+    pub(crate) prefix_bytes: usize,
 }
 
 /// Turns tracking on for a client, or changes its options. New prefixes are added to the existing ones.
@@ -142,7 +142,7 @@ pub(crate) fn note_command(server: &mut Server, index: ClientIndex, id: CommandI
     }
     let keys = info.find_keys(argv).unwrap_or_default();
     for &(at, _) in &keys {
-        server.tracking.note_read_and_prune(argv[at], reader.0, |other| server.clients.get(ClientId(other)).is_some());
+        server.tracking.note_read(argv[at], reader.0, |other| server.clients.get(ClientId(other)).is_some());
     }
     // Even a reader of many keys must remove them as fast as it adds them.
     forget_up_to(server, FORGET_MAX.max(keys.len()));

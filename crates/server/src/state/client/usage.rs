@@ -18,22 +18,22 @@ const UNWRITTEN_MAX: u64 = 1 << 30;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientUsage {
     /// The connection itself.
-    pub connection: usize,
+    pub(crate) connection: usize,
     /// Unexecuted requests, including a queued transaction.
     pub input: usize,
     /// The part of `input` that needs more data before it can execute: a partially received request, and a queued
     /// transaction.
-    pub unfinished: usize,
+    pub(crate) unfinished: usize,
     /// The part of `input` that waits in the scheduler.
     pub queued: usize,
     /// The memory of unsent replies, excluding shared strings.
-    pub replies: usize,
+    pub(crate) replies: usize,
     /// The memory of unsent push messages, excluding shared strings.
-    pub pushes: usize,
+    pub(crate) pushes: usize,
     /// The output of a replica or another node.
-    pub peer: usize,
+    pub(crate) peer: usize,
     /// The length of the unsent replies, which bounds the memory that they may retain.
-    pub unread: usize,
+    pub(crate) unread: usize,
 }
 
 impl ClientUsage {

@@ -88,7 +88,7 @@ impl ReplicaWait {
 }
 
 /// Resumes an unblocked client: schedules its output and its remaining requests.
-pub fn woken(server: &mut Server, id: ClientId) {
+pub(crate) fn woken(server: &mut Server, id: ClientId) {
     note_listeners(server);
     note_output(server, id);
     server.waiters.unblocked.push(id);
@@ -213,7 +213,7 @@ pub(crate) fn wait_for_freeing(
 }
 
 /// Blocks a client until the shutdown completes or fails.
-pub fn wait_for_end(clients: &mut Clients, index: ClientIndex) {
+pub(crate) fn wait_for_end(clients: &mut Clients, index: ClientIndex) {
     wait_for(clients, index, TimeoutReply::ShuttingDown);
 }
 
@@ -258,7 +258,13 @@ pub(crate) fn offload(
 
 /// Has a worker thread do preparatory work, after which the client's request runs again. If no thread is available, the
 /// request runs again immediately.
-pub fn prepare(clients: &Clients, long_works: &mut LongWorks, host: &mut dyn Host, index: ClientIndex, work: LongWork) {
+pub(crate) fn prepare(
+    clients: &Clients,
+    long_works: &mut LongWorks,
+    host: &mut dyn Host,
+    index: ClientIndex,
+    work: LongWork,
+) {
     let Some(client) = clients.get_at(index) else { return };
     if long_works.begin(host, client.id, client.proto, work).is_err() {
         long_works.skip(client.id);

@@ -52,12 +52,12 @@ pub struct Watches {
 
 impl Watches {
     /// Are there no watched keys?
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
 
     /// Number of keys watched.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
 
@@ -78,7 +78,7 @@ impl Watches {
     }
 
     /// Unregisters a client as a watcher of a key.
-    pub fn remove(&mut self, place: &WatchedKey, client: ClientId) {
+    pub(crate) fn remove(&mut self, place: &WatchedKey, client: ClientId) {
         if let Some(watchers) = self.by_key.get_mut(place) {
             if let Ok(position) = watchers.binary_search_by_key(&client, |watcher| watcher.client) {
                 watchers.remove(position);
@@ -93,7 +93,7 @@ impl Watches {
     }
 
     /// Do any clients watch this key?
-    pub fn has(&self, db: DbIndex, key: &[u8]) -> bool {
+    pub(crate) fn has(&self, db: DbIndex, key: &[u8]) -> bool {
         !self.is_empty() && self.by_key.contains_key(&(db, key.to_vec()))
     }
 

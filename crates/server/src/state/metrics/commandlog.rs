@@ -48,8 +48,8 @@ pub(crate) struct Totals {
 #[derive(Clone, Debug, Default)]
 pub struct CommandLog {
     pub slow: Log,
-    pub large_request: Log,
-    pub large_reply: Log,
+    pub(crate) large_request: Log,
+    pub(crate) large_reply: Log,
 }
 
 impl LogEntry {

@@ -61,7 +61,7 @@ pub struct Sketch {
 
 impl Sketch {
     /// Adds a request's cost to the key with this hash.
-    pub fn add(&mut self, hash: u64, db: DbIndex, key: &[u8], weights: [u64; 2]) {
+    pub(crate) fn add(&mut self, hash: u64, db: DbIndex, key: &[u8], weights: [u64; 2]) {
         let hash = hash.wrapping_add(u64::from(db.0).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         for (total, weight) in self.totals.iter_mut().zip(weights) {
             *total += weight;
@@ -243,7 +243,7 @@ pub struct HotKeys {
 
 impl HotKeys {
     /// Creates an empty tracker.
-    pub fn new(seed: u64) -> HotKeys {
+    pub(crate) fn new(seed: u64) -> HotKeys {
         HotKeys {
             left: 1,
             rng: Rng::new(seed),
@@ -287,7 +287,7 @@ impl HotKeys {
 }
 
 /// Chooses the next request to sample. Returns whether a session is active.
-pub fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
+pub(crate) fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;
     let is_in_session = hotkeys.session.as_ref().is_some_and(|session| session.end(now).is_none());
@@ -303,7 +303,7 @@ pub fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
 /// Records a sampled request: it took `us` microseconds, and its reply has `reply_bytes`.
 #[cold]
 #[inline(never)]
-pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us: u64, reply_bytes: u64) {
+pub(crate) fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us: u64, reply_bytes: u64) {
     let now = server.now.mono;
     let is_tracking = server.config.hotkeys_tracking;
     let is_in_session = pass(&mut server.metrics, &server.config, server.now.mono);

@@ -318,9 +318,9 @@ pub struct MemoryUse {
     pub keys: usize,
     pub allocator: AllocatorStats,
     pub process: ProcessFacts,
-    pub budget: Budget,
+    pub(crate) budget: Budget,
     /// The memory of the dataset, excluding the reply that is being written.
-    pub data: usize,
+    pub(crate) data: usize,
 }
 
 impl MemoryUse {

@@ -33,7 +33,7 @@ impl Histogram {
 
     /// Adds one duration.
     #[inline]
-    pub fn record(&mut self, ns: u64) {
+    pub(crate) fn record(&mut self, ns: u64) {
         self.buckets[Self::index(ns)] += 1;
         self.count += 1;
     }

@@ -49,7 +49,7 @@ pub struct SlotStats {
     /// The size of the current request, if it is an inline command.
     pub inline_bytes: Option<usize>,
     /// The cost of the current transaction before its first command executes.
-    pub transaction: Usage,
+    pub(crate) transaction: Usage,
 }
 
 impl SlotStats {
@@ -59,14 +59,14 @@ impl SlotStats {
     }
 
     /// Resets a slot's counters, because its owner has changed.
-    pub fn forget(&mut self, slot: Slot) {
+    pub(crate) fn forget(&mut self, slot: Slot) {
         if let Some(usage) = self.usage.get_mut(slot.index()) {
             *usage = Usage::default();
         }
     }
 
     /// Adds to the counters of a slot.
-    pub fn add(&mut self, slot: Slot, usage: Usage) {
+    pub(crate) fn add(&mut self, slot: Slot, usage: Usage) {
         if self.usage.is_empty() {
             self.usage = vec![Usage::default(); SLOTS];
         }
@@ -82,7 +82,7 @@ impl SlotStats {
     }
 
     /// Charges a request's cost to the slot that it used.
-    pub fn charge(&mut self, usage: Usage) {
+    pub(crate) fn charge(&mut self, usage: Usage) {
         if let Touched::One(slot) = std::mem::take(&mut self.touched) {
             self.add(slot, usage);
         }
@@ -91,7 +91,7 @@ impl SlotStats {
 
 /// Whether slot statistics are enabled.
 #[inline]
-pub fn is_on(server: &Server) -> bool {
+pub(crate) fn is_on(server: &Server) -> bool {
     server.config.cluster_slot_stats_enabled != config::SlotStats::No
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn note_command(
 }
 
 /// The length in bytes of a request that is encoded as a RESP array.
-pub fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
+pub(crate) fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
     let line = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 4;
     line(argv.len()) + argv.iter().map(|arg| line(arg.as_ref().len()) + arg.as_ref().len() + 2).sum::<usize>()
 }

@@ -38,9 +38,9 @@ impl Rate {
 /// Event loop turns that took longer than a millisecond, grouped by cause.
 #[derive(Clone, Debug, Default)]
 pub struct Stalls {
-    pub count: u64,
-    pub worst_us: u64,
-    pub worst_cause: &'static str,
+    pub(crate) count: u64,
+    pub(crate) worst_us: u64,
+    pub(crate) worst_cause: &'static str,
     pub by_cause: BTreeMap<&'static str, Stall>,
 }
 
@@ -55,7 +55,7 @@ pub struct Stall {
     pub worst_us: u64,
     /// CPU time of the longest turn, in microseconds, if a snapshot was running: it is measured only then. The rest of
     /// that turn was spent waiting, most often for a CPU.
-    pub worst_cpu_us: Option<u64>,
+    pub(crate) worst_cpu_us: Option<u64>,
 }
 
 impl Stalls {
@@ -78,13 +78,13 @@ impl Stalls {
 
 /// Numbers of refused requests and logins, by reason.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Denials {
-    pub auth: u64,
-    pub command: u64,
-    pub key: u64,
-    pub channel: u64,
-    pub tls_cert: u64,
-    pub database: u64,
+pub(crate) struct Denials {
+    pub(crate) auth: u64,
+    pub(crate) command: u64,
+    pub(crate) key: u64,
+    pub(crate) channel: u64,
+    pub(crate) tls_cert: u64,
+    pub(crate) database: u64,
 }
 
 /// The work of one I/O thread.
@@ -119,7 +119,7 @@ pub struct Stats {
     pub client_output_pauses: u64,
     /// How often a write has waited for a snapshot, the AOF or a slot migration.
     pub delayed_writes: u64,
-    pub overload_episodes: u64,
+    pub(crate) overload_episodes: u64,
     /// Closed connections whose remaining reads were discarded.
     pub overload_disconnections: u64,
     /// Reads from sockets that were queued because their user was above its rate.
@@ -127,8 +127,8 @@ pub struct Stats {
     pub throttled_requests: u64,
     /// The total time during which memory was above `maxmemory` while keys could still be evicted. An ongoing period is
     /// not included.
-    pub eviction_exceeded_us: u64,
-    pub total_error_replies: u64,
+    pub(crate) eviction_exceeded_us: u64,
+    pub(crate) total_error_replies: u64,
     /// Commands from the master or the AOF that failed.
     pub unexpected_error_replies: u64,
     pub total_reads_processed: u64,
@@ -137,22 +137,22 @@ pub struct Stats {
     pub io_threads: Vec<IoThreadStats>,
     pub prefetch_batches: u64,
     pub prefetch_entries: u64,
-    pub acl_access_denied: Denials,
+    pub(crate) acl_access_denied: Denials,
     pub eventloop_cycles: u64,
     pub eventloop_duration_sum_us: u64,
-    pub eventloop_duration_cmd_sum_us: u64,
+    pub(crate) eventloop_duration_cmd_sum_us: u64,
     pub eventloop_duration_cron_sum_us: u64,
     pub eventloop_duration_max_us: u64,
     pub eventloop_cmd_per_cycle_max: u64,
-    pub peak_memory: usize,
+    pub(crate) peak_memory: usize,
     pub stalls: Stalls,
     pub ops_rate: Rate,
     pub input_rate: Rate,
     pub output_rate: Rate,
     pub cycle_rate: Rate,
     pub busy_rate: Rate,
-    pub errors: BTreeMap<String, u64>,
-    pub errors_overflowed: bool,
+    pub(crate) errors: BTreeMap<String, u64>,
+    pub(crate) errors_overflowed: bool,
     /// Largest input and output buffers of clients since the statistics were reset.
     pub client_recent_max_input_buffer: usize,
     pub client_recent_max_output_buffer: usize,

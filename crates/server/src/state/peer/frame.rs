@@ -63,7 +63,7 @@ pub fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The bytes of all `elements`.
-pub fn body(reply: &[u8]) -> &[u8] {
+pub(crate) fn body(reply: &[u8]) -> &[u8] {
     if matches!(reply, [b'*' | b'~' | b'%' | b'>', ..]) { after_header(reply) } else { &[] }
 }
 
@@ -80,11 +80,11 @@ pub fn text(reply: &[u8]) -> &[u8] {
     rest.strip_suffix(b"\r\n").unwrap_or_default()
 }
 
-pub fn is_error(reply: &[u8]) -> bool {
+pub(crate) fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-pub fn is_null(reply: &[u8]) -> bool {
+pub(crate) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"_\r\n" | b"$-1\r\n" | b"*-1\r\n")
 }
 

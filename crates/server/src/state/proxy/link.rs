@@ -47,32 +47,32 @@ pub(super) const LACKS_PROXY: &str = "it runs Redis or Valkey";
 /// The connection state of a client that the master must reproduce. Clients with equal identities share links.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
-    pub db: DbIndex,
-    pub pinned: Option<Slot>,
-    pub proto: Proto,
-    pub no_touch: bool,
-    pub is_async: bool,
-    pub user: Vec<u8>,
+    pub(crate) db: DbIndex,
+    pub(crate) pinned: Option<Slot>,
+    pub(crate) proto: Proto,
+    pub(crate) no_touch: bool,
+    pub(crate) is_async: bool,
+    pub(crate) user: Vec<u8>,
     /// Does this node publish the messages of transactions and scripts, instead of the master?
-    pub returns_messages: bool,
+    pub(crate) returns_messages: bool,
     /// Whether the link carries this node's own requests rather than those of clients.
-    pub is_internal: bool,
+    pub(crate) is_internal: bool,
 }
 
 /// The application for which a part is sent, as the master's slow log names it. It omits the client's port, so that
 /// the connections of one application can alternate on a link without announcements.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Application {
-    pub host: String,
-    pub name: Vec<u8>,
+    pub(crate) host: String,
+    pub(crate) name: Vec<u8>,
 }
 
 /// Identifies one part of a request within a client session.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
-    pub index: ClientIndex,
-    pub client: ClientId,
-    pub part: u64,
+    pub(crate) index: ClientIndex,
+    pub(crate) client: ClientId,
+    pub(crate) part: u64,
 }
 
 pub(super) enum Event<'a> {
@@ -108,31 +108,31 @@ pub(super) enum Failure {
 }
 
 pub(super) struct Link {
-    pub node: NodeKey,
+    pub(crate) node: NodeKey,
     /// The node's address when the link was opened.
     address: Address,
     /// The node's process when the link was opened.
     run: Option<RunId>,
-    pub identity: Rc<Identity>,
+    pub(crate) identity: Rc<Identity>,
     /// When a byte last arrived, or the link stopped being idle.
-    pub active_at: MonoTime,
+    pub(crate) active_at: MonoTime,
     /// How long the link has been waiting for data, excluding time during which this node was busy.
-    pub silent_us: u64,
+    pub(crate) silent_us: u64,
     /// The lane (kind of link) that the most recent part required.
-    pub lane: Lane,
+    pub(crate) lane: Lane,
     /// Since when the link has been silent while its node is suspected to have failed.
-    pub doubted_since: Option<MonoTime>,
+    pub(crate) doubted_since: Option<MonoTime>,
     /// Whether the node has owned slots at any time since the link was opened. If not, it may be importing its first
     /// slot.
-    pub had_slots: bool,
+    pub(crate) had_slots: bool,
     /// Whether the link is in the list for the next flush.
-    pub is_dirty: bool,
+    pub(crate) is_dirty: bool,
     /// Whether the handshake has succeeded. Until then parts are held back, because they would execute as `masteruser`.
-    pub is_ready: bool,
+    pub(crate) is_ready: bool,
     /// The slots that the master refuses until it has answered `_PROXY RESUME`.
-    pub fenced: BTreeSet<Slot>,
+    pub(crate) fenced: BTreeSet<Slot>,
     /// The client whose subscriptions the link carries.
-    pub subscriber: Option<ClientIndex>,
+    pub(crate) subscriber: Option<ClientIndex>,
     handshake: Vec<u8>,
     /// Unsent bytes that precede `output`. Used only if they include a long request.
     backlog: Chain,

@@ -72,7 +72,7 @@ pub struct Proxy {
     /// caches whether a client has an entry here.
     pub guards: BTreeMap<ClientId, Guard>,
     /// Is the proxy's memory account near its budget? If so, all pipeline windows are reduced.
-    pub is_short_of_memory: bool,
+    pub(crate) is_short_of_memory: bool,
     was_reset: bool,
     hold: Option<freeze::Hold>,
     census: Census,
@@ -102,10 +102,10 @@ pub struct Guard {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProxyStats {
     pub forwarded: u64,
-    pub retries: u64,
-    pub timeouts: u64,
+    pub(crate) retries: u64,
+    pub(crate) timeouts: u64,
     /// Clients that were disconnected because the outcome of a write is unknown.
-    pub unknown_outcomes: u64,
+    pub(crate) unknown_outcomes: u64,
 }
 
 /// The state of the server that the proxy reads.
@@ -118,17 +118,17 @@ pub struct View<'a> {
 }
 
 /// A request that has passed authentication and ACL.
-pub struct Call<'a> {
-    pub index: ClientIndex,
-    pub client: &'a Client,
+pub(crate) struct Call<'a> {
+    pub(crate) index: ClientIndex,
+    pub(crate) client: &'a Client,
     /// The slot that the client's database is pinned to, if any.
-    pub pinned: Option<Slot>,
-    pub commands: &'a CommandTable,
-    pub id: CommandId,
-    pub argv: &'a [&'a [u8]],
+    pub(crate) pinned: Option<Slot>,
+    pub(crate) commands: &'a CommandTable,
+    pub(crate) id: CommandId,
+    pub(crate) argv: &'a [&'a [u8]],
 }
 
-pub enum Submission {
+pub(crate) enum Submission {
     Accepted,
     Postponed,
     /// The request was rejected. The client has no outstanding reply, so the caller can write this error immediately.
@@ -348,7 +348,7 @@ impl Proxy {
         }
     }
 
-    pub fn unwatch(&mut self, now: MonoTime, index: ClientIndex) {
+    pub(crate) fn unwatch(&mut self, now: MonoTime, index: ClientIndex) {
         if let Some(watch) = self.sessions.at(index).and_then(|session| session.watch.take())
             && let Some(link) = self.backend.pool.writable(watch.link)
         {
@@ -360,7 +360,7 @@ impl Proxy {
 
     /// Forwards the subscriptions in an idle client's request that must be relayed to the masters. The request is
     /// accepted once the masters have confirmed them.
-    pub fn subscribe(
+    pub(crate) fn subscribe(
         &mut self,
         view: View<'_>,
         index: ClientIndex,
@@ -542,7 +542,7 @@ impl Proxy {
     }
 
     /// Sends the client's parts that are due for a retry.
-    pub fn retry(&mut self, view: View<'_>, rng: &mut Rng, index: ClientIndex) {
+    pub(crate) fn retry(&mut self, view: View<'_>, rng: &mut Rng, index: ClientIndex) {
         let Some(session) = self.sessions.at(index) else { return };
         let retry_at = session.retry(&mut self.backend, view, rng).or_else(|| session.poll_pipeline_end(view.now));
         if self.backend.outbox.holds_any() {

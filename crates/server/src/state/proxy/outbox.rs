@@ -10,8 +10,8 @@ use crate::base::account::{Account, Charge, Ledger};
 use crate::state::ClientId;
 
 pub(crate) struct Message {
-    pub channel: Vec<u8>,
-    pub payload: Vec<u8>,
+    pub(crate) channel: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
     /// The number of forwarded commands in the transaction before the command that published this message.
     position: usize,
     _charge: Charge,
@@ -22,7 +22,7 @@ pub(crate) struct Message {
 #[derive(Default)]
 pub(super) struct Outbox {
     /// The messages to publish in this turn.
-    pub due: Vec<Message>,
+    pub(crate) due: Vec<Message>,
     /// Held messages, keyed by client and by the number of the request's last part.
     held: BTreeMap<(ClientId, u64), Batch>,
 }

@@ -16,51 +16,51 @@ use crate::storage::alloc::good_size;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
-    pub slot: Slot,
-    pub state: State,
-    pub lane: Lane,
+    pub(crate) slot: Slot,
+    pub(crate) state: State,
+    pub(crate) lane: Lane,
     /// The encoded commands. In the state `Done`, the reply to the last command instead.
-    pub bytes: Vec<u8>,
-    pub command_count: usize,
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) command_count: usize,
     /// Whether the part writes, which makes it unsafe to execute twice.
-    pub writes: bool,
+    pub(crate) writes: bool,
     /// The node that imports the slot, if the owner has answered ASK.
-    pub importer: Option<NodeKey>,
-    pub options: Option<Box<Options>>,
-    pub long: Option<Box<Long>>,
+    pub(crate) importer: Option<NodeKey>,
+    pub(crate) options: Option<Box<Options>>,
+    pub(crate) long: Option<Box<Long>>,
 }
 
 /// The chunks of a part whose request or reply is long.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Long {
     /// The chunks of the request that precede `Part::bytes`.
-    pub request: Chain,
+    pub(crate) request: Chain,
     /// Counts `request` in `Backend::long_requests`, until the part is answered.
-    pub request_charge: Option<Rc<Charge>>,
+    pub(crate) request_charge: Option<Rc<Charge>>,
     /// The reply bytes that were received but not delivered yet. If a reply arrives in chunks, none of it is in
     /// `Part::bytes`.
-    pub reply: Chain,
+    pub(crate) reply: Chain,
 }
 
 /// Optional properties that only a few parts have.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Options {
-    pub condition: Option<Condition>,
+    pub(crate) condition: Option<Condition>,
     /// The only possible destination of the part, and the error reply if that destination is unavailable.
-    pub fixed: Option<(Destination, &'static str)>,
+    pub(crate) fixed: Option<(Destination, &'static str)>,
     /// The master to send the part to, if the command runs once per node rather than once per slot.
-    pub node: Option<NodeKey>,
+    pub(crate) node: Option<NodeKey>,
     /// The scripts that the commands call by digest.
-    pub scripts: Vec<Sha>,
+    pub(crate) scripts: Vec<Sha>,
     /// The blocking CACHE.GET to send if this attempt finds the lease taken.
-    pub lease_wait: Option<Vec<u8>>,
+    pub(crate) lease_wait: Option<Vec<u8>>,
     /// The blocking XREAD to send once this part has resolved its `$`.
-    pub stream_wait: Option<Vec<u8>>,
-    pub timeout: Option<Timeout>,
+    pub(crate) stream_wait: Option<Vec<u8>>,
+    pub(crate) timeout: Option<Timeout>,
     /// Whether the part is a transaction whose reply to EXEC also carries the messages that its scripts publish.
-    pub embeds_messages: bool,
+    pub(crate) embeds_messages: bool,
     /// May a broadcast omit the masters that have failed?
-    pub skips_failed: bool,
+    pub(crate) skips_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -41,19 +41,19 @@ const SHARED_BYTES_MAX: usize = 4 << 20;
 const SHARED_REPETITIONS_MAX: i64 = 100_000;
 
 pub(super) struct Plan {
-    pub parts: SmallVec<Part, 1>,
-    pub merge: Merge,
+    pub(crate) parts: SmallVec<Part, 1>,
+    pub(crate) merge: Merge,
     /// The template of the parts, if the request is broadcast with one part per master.
-    pub broadcast: Option<Box<Part>>,
+    pub(crate) broadcast: Option<Box<Part>>,
     /// The messages that this node publishes after the parts have executed.
-    pub messages: Vec<Message>,
+    pub(crate) messages: Vec<Message>,
 }
 
 pub(super) struct Planner<'a> {
-    pub view: View<'a>,
-    pub session: &'a Session,
-    pub backend: &'a mut Backend,
-    pub bigs: &'a [BigArg],
+    pub(crate) view: View<'a>,
+    pub(crate) session: &'a Session,
+    pub(crate) backend: &'a mut Backend,
+    pub(crate) bigs: &'a [BigArg],
 }
 
 /// A command, or the portion of it that concerns one slot.

@@ -29,9 +29,9 @@ const CHECK_US_MAX: u64 = 110_000;
 
 #[derive(Default)]
 pub(super) struct Pool {
-    pub ledger: Ledger,
+    pub(crate) ledger: Ledger,
     /// An address of this machine on which the node listens. Its announced address may be unreachable from here.
-    pub local_ip: String,
+    pub(crate) local_ip: String,
     links: BTreeMap<u64, Box<Link>>,
     groups: BTreeMap<(NodeKey, Rc<Identity>), Group>,
     last_number: u64,

@@ -23,11 +23,11 @@ type Topic = (Kind, Vec<u8>);
 
 pub(super) struct Relay {
     /// Since when a subscription has been waiting for confirmation from its masters.
-    pub pending_since: Option<MonoTime>,
+    pub(crate) pending_since: Option<MonoTime>,
     /// The error from a master that has rejected a link since `pending_since`.
-    pub rejection: Option<String>,
+    pub(crate) rejection: Option<String>,
     /// Whether some master may be missing a subscription.
-    pub is_incomplete: bool,
+    pub(crate) is_incomplete: bool,
     index: ClientIndex,
     identity: Rc<Identity>,
     topics: BTreeSet<Topic>,

@@ -27,7 +27,7 @@ pub(super) struct Writes {
     masters: Vec<(NodeKey, MonoTime)>,
     /// Whether a WAIT has reported on all writes so far. If so, the next write removes the failed masters from the
     /// list.
-    pub is_reported: bool,
+    pub(crate) is_reported: bool,
 }
 
 impl Writes {

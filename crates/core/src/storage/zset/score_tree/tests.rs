@@ -52,13 +52,6 @@ fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
                 assert_eq!(tree.score_range(Bound::Unbounded, Bound::Excluded(score)), 0..before);
                 assert_eq!(tree.score_range(Bound::Excluded(score), Bound::Unbounded), until..tree.len());
             }
-            16 if scores == 1 => {
-                let before = model.iter().filter(|entry| entry.1 < member).count() as u64;
-                let until = model.iter().filter(|entry| entry.1 <= member).count() as u64;
-                let included = Bound::Included(&member[..]);
-                assert_eq!(tree.lex_range(included, included), before..until);
-                assert_eq!(tree.lex_range(Bound::Excluded(&member), Bound::Unbounded), until..tree.len());
-            }
             17 if !growing && rng.below(10) == 0 => {
                 let start = rng.below(model.len() as u64 + 1);
                 let ranks = start..start + rng.below(300);
@@ -113,7 +106,7 @@ fn members_that_come_in_order_fill_their_leaves() {
     tree.check_invariants();
     assert!(tree.memory_bytes() < 24 * count as usize);
     assert_eq!(tree.range(10..13).map(|(score, _)| score).collect::<Vec<_>>(), [10.0, 11.0, 12.0]);
-    assert_eq!((tree.first().unwrap().0, tree.last().unwrap().0), (0.0, f64::from(count - 1)));
+    assert_eq!((tree.first().unwrap().0, tree.select(tree.len() - 1).unwrap().0), (0.0, f64::from(count - 1)));
 }
 
 #[test]

@@ -15,11 +15,11 @@ use crate::storage::Shared;
 /// The state of the oldest request's reply, once its beginning is in the client's output.
 #[derive(Default)]
 pub(super) struct Progress {
-    pub bytes: usize,
+    pub(crate) bytes: usize,
     /// The next element of a merged array.
     next_element: usize,
     /// The offset of the next element in each part that the merge has reached.
-    pub offsets: Vec<usize>,
+    pub(crate) offsets: Vec<usize>,
 }
 
 impl Session {

@@ -65,11 +65,11 @@ const UNBLOCK_ERRORS: [&[u8]; 5] = [b"-MOVED ", b"-ASK ", b"-CLUSTERDOWN ", b"-T
 
 pub struct Session {
     /// What the client's postponed request waits for.
-    pub postponed: Option<Until>,
+    pub(crate) postponed: Option<Until>,
     /// The error that follows the last reply, after which the connection closes.
     pub protocol_error: Option<String>,
     /// Whether the connection must close, because a write has an unknown outcome or the rest of a reply is lost.
-    pub is_broken: bool,
+    pub(crate) is_broken: bool,
     /// Whether the client has closed its connection by the end of a `freeze`.
     pub(crate) is_abandoned: bool,
     pub(super) index: ClientIndex,
@@ -128,19 +128,19 @@ pub enum Until {
 
 /// The keys that a client watches on a master. If the link to that master is lost, its transaction aborts.
 pub(super) struct Watch {
-    pub slot: Slot,
-    pub link: u64,
-    pub importer: Option<NodeKey>,
-    pub identity: Rc<Identity>,
+    pub(crate) slot: Slot,
+    pub(crate) link: u64,
+    pub(crate) importer: Option<NodeKey>,
+    pub(crate) identity: Rc<Identity>,
 }
 
 /// Where and when an answer arrived, and whether memory was low at the time.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
-    pub node: NodeKey,
+    pub(crate) node: NodeKey,
     /// The time of the answer. For a failed link, the time when it became unresponsive.
-    pub since: MonoTime,
-    pub is_short_of_memory: bool,
+    pub(crate) since: MonoTime,
+    pub(crate) is_short_of_memory: bool,
 }
 
 pub(super) enum Disposal {
@@ -222,7 +222,7 @@ impl Session {
         self.requests.is_empty()
     }
 
-    pub fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         self.watch.is_some()
     }
 
@@ -332,7 +332,7 @@ impl Session {
     }
 
     /// Updates the memory account.
-    pub fn recount(&mut self) {
+    pub(crate) fn recount(&mut self) {
         let queues = self.requests.capacity() * size_of::<Request>() + self.parts.capacity() * size_of::<Part>();
         let broadcast = self.broadcast.as_ref().map_or(0, |model| model.memory_bytes());
         let relay = self.relay.as_ref().map_or(0, |relay| size_of::<Relay>() + relay.memory_bytes());
