@@ -76,7 +76,7 @@ impl Host for TestHost {
         disk::read_all(&self.disk, path)
     }
 
-    fn replace_file(&mut self, path: &Path, content: &[u8], _: russet_core::base::host::Readers) -> io::Result<()> {
+    fn replace_file(&mut self, path: &Path, content: &[u8], _: russet_core::base::disk::Readers) -> io::Result<()> {
         file_trace::record("replace", (path, content));
         interceptor::admit("replace", path)?;
         uncounted::uncounted(|| self.disk.put(path, content));

@@ -11,8 +11,8 @@ use crate::base::text::without_mark;
 use crate::persistence::aof::check::{Check, Console, Mode};
 use crate::persistence::convert;
 
+use crate::reactor::clock::Clock;
 use crate::reactor::disk::RealDisk;
-use crate::reactor::host::Clock;
 
 struct Terminal;
 

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use futures_util::future::BoxFuture;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::endpoint::Endpoint;
+use super::local::credentials::refresh_credentials;
 use super::output::PathContext;
 use super::password_file::PasswordFile;
 use super::tls::TlsClient;
-use super::{config_file, local, secrets};
+use super::{config_file, secrets};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
@@ -22,6 +23,7 @@ use crate::admin::{Error, ErrorKind, Fault, Result, TlsFault, bail};
 use crate::base::disk::reason;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
+use crate::endpoint::connect_tcp;
 
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Connection options")]
@@ -80,7 +82,7 @@ impl ConnectionOptions {
         let load = |role| config_file::load(self.config.as_deref(), b"", role);
         let mut config = load(Role::Server).or_else(|error| load(Role::Sentinel).map_err(|_| error))?.config;
         if let Some(path) = &self.config {
-            local::refresh_credentials(path, &mut config);
+            refresh_credentials(path, &mut config);
         }
         Ok(config)
     }
@@ -252,11 +254,6 @@ impl Dialer {
         let Some(tls) = &self.tls else { return Ok(Box::new(connect_tcp(address).await?)) };
         Ok(Box::new(tls.connect(address).await?))
     }
-}
-
-pub(super) async fn connect_tcp(address: &Address) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-    stream.set_nodelay(true).map(|()| stream)
 }
 
 impl Connector for Dialer {

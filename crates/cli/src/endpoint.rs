@@ -4,6 +4,7 @@ use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
+use tokio::net::TcpStream;
 
 use crate::admin::address::Address;
 
@@ -107,6 +108,11 @@ fn parse_address(text: &str) -> Result<Address, &'static str> {
 /// Parses an argument that is a node's ID or address. Of a URL, only the address is kept.
 pub(super) fn parse_node(text: &str) -> Result<String, &'static str> {
     if text.contains(['/', '@']) { Ok(text.parse::<Endpoint>()?.address.to_string()) } else { Ok(text.to_owned()) }
+}
+
+pub(super) async fn connect_tcp(address: &Address) -> std::io::Result<TcpStream> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+    stream.set_nodelay(true).map(|()| stream)
 }
 
 #[cfg(test)]

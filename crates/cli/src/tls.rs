@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::dialer::connect_tcp;
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
 use crate::config::Config;
+use crate::endpoint::connect_tcp;
 use crate::reactor::TlsSettings;
 
 #[derive(Clone)]

@@ -26,8 +26,9 @@ use crate::persistence::{convert, pinned};
 use crate::service::load;
 use crate::state::{Identity, REDIS_VERSION, VALKEY_VERSION};
 
+use crate::reactor::clock::Clock;
 use crate::reactor::disk::RealDisk;
-use crate::reactor::host::{Clock, RealHost};
+use crate::reactor::host::RealHost;
 
 /// Microseconds of loading between two updates of the progress bar.
 const SLICE_US: u64 = 100_000;

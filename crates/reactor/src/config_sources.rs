@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use super::start::RealFiles;
 use crate::config::file::{CommandLine, ConfigFiles, Sources};
 use crate::config::source_lines::{SourceLine, read_source_lines};
 use crate::state::config_rewrite::ConfigSource;
@@ -134,4 +133,26 @@ pub fn is_dir_entered(start_dir: &Path, current: &Path, dir: &[u8]) -> io::Resul
         }
     }
     Ok(true)
+}
+
+/// The file system, for reading configuration files.
+pub struct RealFiles;
+
+impl ConfigFiles for RealFiles {
+    fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
+        std::fs::read(std::ffi::OsStr::from_bytes(path))
+    }
+
+    fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>> {
+        let pattern = String::from_utf8_lossy(pattern);
+        // As in a shell, a pattern matches hidden files only if it begins with a dot.
+        let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
+        let paths =
+            glob::glob_with(&pattern, options).map(|paths| paths.flatten().collect::<Vec<_>>()).unwrap_or_default();
+        paths.into_iter().map(|path| path.into_os_string().into_vec()).collect()
+    }
+
+    fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
+        std::env::set_current_dir(std::ffi::OsStr::from_bytes(dir))
+    }
 }

@@ -4,7 +4,6 @@
 use crate::replication::spill_budget;
 use crate::state::Server;
 
-use super::start::RESERVED_FILES;
 use super::sys;
 
 /// File descriptors reserved for links beyond the expected ones: the link to the master, links to a joining node, and
@@ -15,6 +14,9 @@ const SPARE_LINKS: usize = 4;
 const HEADROOM: u64 = 1024;
 /// The kernel's table takes eight bytes per descriptor.
 const PREALLOCATED_MAX: u64 = 1 << 17;
+
+/// Descriptors that are needed besides those of clients.
+pub(super) const RESERVED_FILES: u64 = 32;
 
 /// Sizes the kernel's table for `count` descriptors. Call it before any thread starts: in a process with threads, Linux
 /// blocks for tens of milliseconds each time that the table doubles.

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::disk::{Disk, DiskFile, FileLock, Unlinked, parent};
-use crate::base::host::Readers;
+use crate::base::disk::{Disk, DiskFile, FileLock, Readers, Unlinked, parent};
 
 use super::file_calls::FileCall;
 use super::sys;

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use mio::Token;
+
 use crate::base::job::{Breathe, Job, Progress, Urgency, Wait, Wake};
 use crate::storage::alloc;
 
@@ -26,6 +28,9 @@ const LONG_YIELD_US: u64 = 1000;
 /// Long yields may take at most `1 / YIELD_DIVISOR` of the time, averaged over `YIELD_WINDOW_US`.
 const YIELD_DIVISOR: u64 = 10;
 const YIELD_WINDOW_US: u64 = 500_000;
+
+/// Jobs wake the poll with this token.
+pub(super) const JOBS: Token = Token(usize::MAX - 1);
 
 /// The state that background jobs share with the event loop.
 pub(super) struct Jobs {

@@ -12,6 +12,7 @@ mod affinity;
 mod audit_log;
 mod bus_auth;
 pub mod cgroup;
+pub mod clock;
 pub mod config_sources;
 mod crash;
 mod descriptors;

@@ -16,29 +16,30 @@ use mio::net::UnixStream;
 
 use crate::base::disk::reason;
 use crate::base::{log, sha};
-use crate::config::file::{self, ConfigFiles, LoadError, Role, Sources};
+use crate::config::file::{self, LoadError, Role, Sources};
 use crate::config::{Config, Directive, Text};
+use crate::descriptors::RESERVED_FILES;
 use crate::node::Node;
 use crate::state::apply::warn_of_shutdown_flags;
 use crate::state::{Identity, REDIS_VERSION, config_rewrite};
 
 use super::config_sources::{ConfigSources, StartFiles};
-use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score};
+use super::host::{Changes, RealHost, set_background_thread, set_oom_score};
 use super::jobs::Jobs;
 use super::net::listener::Kind;
-use super::net::{JOBS, MainLoop, http, listener};
+use super::net::{MainLoop, http, listener};
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::title::Title;
 use super::{affinity, crash, logging, sys};
+use crate::clock::Clock;
+use crate::jobs::JOBS;
 
 pub use checks::validate;
 use checks::{Checked, check_sentinel_file, set_up_node, warn_of_open_server, warn_of_unwritable_dir};
 
 /// The product name and version, as start-up errors and the start-up banner show them.
 pub const PRODUCT: &str = concat!("Russet ", env!("CARGO_PKG_VERSION"));
-/// Descriptors that are needed besides those of clients.
-pub(super) const RESERVED_FILES: u64 = 32;
 
 /// Runs a server or a sentinel until it exits. `usage` is shown if the first argument is neither a file nor an option.
 pub fn run(called: &str, arguments: &[OsString], role: Role, usage: &str) -> ExitCode {
@@ -73,28 +74,6 @@ impl StartError {
     fn logged(text: &str) -> StartError {
         log::warning(text);
         StartError::Logged
-    }
-}
-
-/// The file system, for reading configuration files.
-pub struct RealFiles;
-
-impl ConfigFiles for RealFiles {
-    fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
-        std::fs::read(std::ffi::OsStr::from_bytes(path))
-    }
-
-    fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>> {
-        let pattern = String::from_utf8_lossy(pattern);
-        // As in a shell, a pattern matches hidden files only if it begins with a dot.
-        let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
-        let paths =
-            glob::glob_with(&pattern, options).map(|paths| paths.flatten().collect::<Vec<_>>()).unwrap_or_default();
-        paths.into_iter().map(|path| path.into_os_string().into_vec()).collect()
-    }
-
-    fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
-        std::env::set_current_dir(std::ffi::OsStr::from_bytes(dir))
     }
 }
 

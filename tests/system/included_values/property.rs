@@ -11,7 +11,7 @@ use russet_core::base::rng::Rng;
 use russet_core::config::Directive;
 use russet_core::config::file::{ConfigFiles, Role, Sources, load, parse_command_line};
 use russet_core::config::words::split_words;
-use russet_reactor::start::RealFiles;
+use russet_reactor::config_sources::RealFiles;
 
 use super::{Site, run, value};
 use crate::client::Conn;

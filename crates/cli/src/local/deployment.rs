@@ -7,15 +7,13 @@
 //! ```
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write;
+use std::fs::{self, File};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::process;
+use super::files::{is_node_dir, write_private};
 use crate::admin::{Result, bail};
 use crate::output::{PathContext, counted};
 use crate::text_file;
@@ -167,7 +165,7 @@ impl Deployment {
 
     /// The directories in which `start` has run a node.
     pub(super) fn node_dirs(&self) -> Vec<PathBuf> {
-        self.layout.ports().map(|port| self.node_dir(port)).filter(|dir| process::is_node_dir(dir)).collect()
+        self.layout.ports().map(|port| self.node_dir(port)).filter(|dir| is_node_dir(dir)).collect()
     }
 
     pub(super) fn save(&self, layout: Layout) -> Result<()> {
@@ -187,16 +185,4 @@ impl Deployment {
         let _ = fs::remove_dir(&self.dir);
         Ok(())
     }
-}
-
-/// Creates a directory and its missing parents, which only their owner can enter.
-pub(super) fn create_private_dir(dir: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).at(dir)
-}
-
-/// Atomically replaces a file with one that only its owner can read.
-pub(crate) fn write_private(path: &Path, content: &[u8]) -> Result<()> {
-    let temporary = path.with_added_extension("tmp");
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
-    file.and_then(|mut file| file.write_all(content)).and_then(|()| fs::rename(&temporary, path)).at(path)
 }

@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use super::deployment::Deployment;
+use super::files::CONFIG;
 use super::ports::reserve_any;
-use super::process;
 use crate::admin::Result;
 use crate::base::disk::reason;
 use crate::config::Config;
@@ -39,7 +39,7 @@ pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u1
 
 /// The HTTP URL of the node with the client port `port`, according to the configuration of its last start.
 pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
-    let port = config_file::last_port(&deployment.node_dir(port).join(process::CONFIG), &["http-port"])?;
+    let port = config_file::last_port(&deployment.node_dir(port).join(CONFIG), &["http-port"])?;
     let address = own_address(&Config { bind: config.http_bind.clone(), ..Config::default() }, port);
     Some(format!("{}://{address}/", if config.http_tls { "https" } else { "http" }))
 }

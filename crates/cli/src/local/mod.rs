@@ -1,9 +1,12 @@
 //! `russet cluster local` and `russet sentinel local`: deployments on this machine, for development and tests. Deliberately
 //! absent: supervision. A node that exits stays down until the next `start`.
 
+pub(super) mod credentials;
 mod deployment;
 mod edits;
+pub(super) mod files;
 mod http;
+mod lines;
 mod ports;
 pub(super) mod process;
 mod proxy;
@@ -24,9 +27,7 @@ use super::session::{Options, Session};
 use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::{Result, bail};
-pub(super) use deployment::write_private;
 use deployment::{Deployment, Layout};
-pub(super) use edits::refresh_credentials;
 pub(super) use ports::reserve_any as reserve_any_port;
 
 /// The role of a node that was removed from the cluster, or has not joined it.

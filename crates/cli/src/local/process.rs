@@ -11,26 +11,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::deployment::{create_private_dir, write_private};
+use super::files::{BASELINE, CONFIG, LOG, OUTPUT, PID, create_private_dir, write_private};
 use crate::admin::Result;
 use crate::config::file::Role;
 use crate::output::PathContext;
 use crate::session::Deadline;
 
-pub(crate) const CONFIG: &str = "node.conf";
-pub(super) const BASELINE: &str = "node.conf.baseline";
-pub(super) const LOG: &str = "log";
-const OUTPUT: &str = "output";
-const PID: &str = "pid";
 /// This directory is absent on macOS and BSD, where `find` relies on the lock and the pid file instead.
 const PROCESSES_DIR: &str = "/proc";
 /// The interval at which the stop signal is repeated. A node ignores the signal if its final save fails, and an older
 /// release also ignores it while writing its initial AOF.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(2);
-
-pub(super) fn is_node_dir(dir: &Path) -> bool {
-    dir.join(OUTPUT).is_file()
-}
 
 pub(super) fn spawn(dir: &Path, config: &[u8], baseline: &[u8], role: Role) -> Result<Child> {
     create_private_dir(dir)?;

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 
 use super::deployment::Deployment;
+use super::files::CONFIG;
 use super::ports::reserve_any;
-use super::process;
 use crate::admin::Result;
 use crate::config::Config;
 use crate::config_file;
@@ -68,7 +68,7 @@ pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option
 }
 
 fn last_port(deployment: &Deployment, port: u16) -> Option<u16> {
-    config_file::last_port(&deployment.node_dir(port).join(process::CONFIG), &DIRECTIVES)
+    config_file::last_port(&deployment.node_dir(port).join(CONFIG), &DIRECTIVES)
 }
 
 /// Whether the port is free on every address of `bind`. Other failures are left for the node to report, because they

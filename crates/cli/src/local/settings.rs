@@ -1,36 +1,22 @@
 //! The configuration of local nodes. It is passed in private files, so that secrets never appear on a command line.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use super::credentials::adopt_credentials;
 use super::deployment::Deployment;
-use super::{edits, process, proxy};
+use super::files::{CONFIG, LOG};
+use super::lines::{is_chosen_port, lines_by_name, port_lines, push_line};
+use super::{edits, proxy};
 use crate::admin::{Result, bail};
 use crate::config::file::{Loaded, Role, parse_command_line};
 use crate::config::words::quote_if_needed;
-use crate::config::{Config, DIRECTIVES, Text};
+use crate::config::{Config, Text};
 use crate::dialer::ConnectionOptions;
 use crate::ping::own_address;
 use crate::{check_config, config_file};
 
 pub(super) const MASTER_NAME: &str = "mymaster";
-
-/// Directives that the nodes cannot share. Their values in a configuration file are dropped.
-const PER_NODE: [&str; 12] = [
-    "port",
-    "tls-port",
-    "dir",
-    "pidfile",
-    "daemonize",
-    "supervised",
-    "replicaof",
-    "cluster-port",
-    "cluster-config-file",
-    "cluster-announce-port",
-    "cluster-announce-tls-port",
-    "cluster-announce-bus-port",
-];
 
 /// The directives of a new cluster. The node timeout is the recommended one (docs/operations/cluster.md).
 const NEW_CLUSTER: &[u8] = b"appendonly yes\ncluster-node-timeout 2000\ncluster-replica-validity-factor 75\n";
@@ -39,17 +25,12 @@ const NEW_CLUSTER: &[u8] = b"appendonly yes\ncluster-node-timeout 2000\ncluster-
 pub(super) fn stored(deployment: &Deployment) -> Result<Loaded> {
     let path = deployment.config_path();
     let mut loaded = config_file::load(path.exists().then_some(&path), b"", Role::Server)?;
-    edits::adopt_credentials(deployment, &mut loaded.config);
+    adopt_credentials(deployment, &mut loaded.config);
     Ok(loaded)
 }
 
 pub(super) fn is_given(directives: &[OsString], name: &str) -> bool {
     directives.iter().any(|word| word.eq_ignore_ascii_case(format!("--{name}")))
-}
-
-/// Does `start` choose this directive's value for each node?
-pub(super) fn is_chosen_port(name: &str) -> bool {
-    name == "http-port" || proxy::DIRECTIVES.contains(&name)
 }
 
 /// Applies the command line to `--config`, or else to the stored configuration, and validates the result.
@@ -81,7 +62,7 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
         config.repl_diskless_sync_delay = 0;
     }
     if config.logfile.is_empty() || config.logfile.contains(&b'/') {
-        config.logfile = Text::from(process::LOG);
+        config.logfile = Text::from(LOG);
     }
     if config.unixsocket.contains(&b'/') {
         config.unixsocket = Text::default();
@@ -171,10 +152,6 @@ pub(super) fn shared(loaded: &Loaded) -> Vec<u8> {
     [render(loaded, &|_| true), port_lines(loaded.config.port, loaded.config.tls_port)].concat()
 }
 
-pub(super) fn port_lines(port: u16, tls_port: u16) -> Vec<u8> {
-    format!("port {port}\ntls-port {tls_port}\n").into_bytes()
-}
-
 /// Generates a node's configuration file and its new baseline. The role and the edits in its previous file are kept.
 pub(super) fn for_node(
     deployment: &Deployment,
@@ -198,7 +175,7 @@ pub(super) fn for_node(
     let mut text = edits::merge(&deployment.node_dir(port), &baseline, role, is_given)?;
     text.extend(format!("http-port {http_port}\n").bytes());
     text.extend(proxy::port_line(config, proxy_port).bytes());
-    let path = deployment.node_dir(port).join(process::CONFIG);
+    let path = deployment.node_dir(port).join(CONFIG);
     let master = format!("{} {}", own_address(config, port).host, layout.server_port);
     if path.exists() {
         for words in config_file::lines(&path)? {
@@ -231,34 +208,4 @@ pub(super) fn for_node(
 /// The selected directives that differ from their defaults.
 fn render(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> Vec<u8> {
     lines_by_name(loaded, is_selected).into_values().flatten().collect()
-}
-
-/// The lines of `render` for each directive. An ACL user has the name `user NAME`.
-pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> BTreeMap<String, Vec<u8>> {
-    let mut lines = BTreeMap::new();
-    let default = Config::default();
-    for directive in DIRECTIVES.iter().filter(|directive| !directive.is_equal(&loaded.config, &default)) {
-        if is_selected(directive.name()) && !PER_NODE.contains(&directive.name()) {
-            let text = lines.entry(directive.name().to_owned()).or_default();
-            for line in directive.lines(&loaded.config, &default).iter() {
-                push_line(text, directive.name(), &line.words);
-            }
-        }
-    }
-    for (name, entries) in [("user", &loaded.users), ("rename-command", &loaded.rename_commands)] {
-        if is_selected(name) {
-            for entry in entries.iter() {
-                let words: Vec<Vec<u8>> = entry.words.iter().skip(1).map(|word| quote_if_needed(word)).collect();
-                let user = if name == "user" { words.first() } else { None };
-                let name = if entry.words[0] == b"role" { "role" } else { name };
-                let key = user.map_or(name.to_owned(), |user| format!("{name} {}", user.escape_ascii()));
-                push_line(lines.entry(key).or_default(), name, &words.join(&b' '));
-            }
-        }
-    }
-    lines
-}
-
-fn push_line(text: &mut Vec<u8>, name: &str, value: &[u8]) {
-    text.extend([name.as_bytes(), b" ", value, b"\n"].concat());
 }

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::deployment::{Deployment, Layout, create_private_dir, write_private};
+use super::deployment::{Deployment, Layout};
+use super::files::{create_private_dir, is_node_dir, write_private};
 use super::{http, process, proxy, settings};
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
@@ -98,7 +99,7 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
 
 async fn check_available(deployment: &Deployment, address: &Address) -> Result<()> {
     let dir = deployment.node_dir(address.port);
-    if !process::is_node_dir(&dir) && fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    if !is_node_dir(&dir) && fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
         bail!("{} was not created by this command; choose another --dir", dir.display());
     }
     // If the node has run before, wait briefly for its ports, which it may still hold if it was just killed.

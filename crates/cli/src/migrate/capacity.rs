@@ -2,7 +2,7 @@
 
 use indicatif::HumanBytes;
 
-use super::layout::version;
+use super::facts::version;
 use super::{Arguments, Findings};
 use crate::admin::capacity::Capacity;
 use crate::admin::client::Fields;

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::facts::version;
 use super::keys::{Database, Scan, databases, shared};
-use super::layout::{Shard, version};
+use super::layout::Shard;
 use super::{Findings, Migration, capacity};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::hidden_keys::{self, hides_keys};

@@ -5,8 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::Arguments;
-use super::keys::optional;
-use super::layout::is_same;
+use super::facts::{is_same, optional};
 use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::connection::FrameExt;

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 
 use super::capacity;
+use super::facts::{UNAVAILABLE, optional};
+use crate::admin::Result;
 use crate::admin::client::Fields;
 use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Result};
 use crate::base::number::parse_i64;
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
@@ -25,9 +26,6 @@ const DEPTH_MAX: usize = 16;
 const SCAN_COUNT_MIN: usize = 10;
 const SCAN_COUNT_GROWTH: usize = 16;
 pub(super) const SCAN_COUNT_MAX: usize = 1000;
-/// Error replies that a failover, a restart or a slot migration causes.
-const UNAVAILABLE: [&str; 9] =
-    ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "BUSY"];
 
 /// One database of one server, or of all masters of a cluster. It must be dropped after an error.
 pub(crate) struct Database<'a> {
@@ -265,20 +263,6 @@ pub(super) fn shared(reply: &Frame) -> Bytes {
 
 pub(super) fn describe(db: u16, key: &[u8]) -> String {
     format!("the key \"{}\" of database {db}", key.escape_ascii())
-}
-
-/// Did a failover, a restart, a slot migration or a slow script cause this error?
-pub(super) fn is_unavailable(error: &Error) -> bool {
-    error.is_connection_failure() || UNAVAILABLE.contains(&error.code())
-}
-
-/// Converts the error for an unknown or forbidden command to None.
-pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if is_unavailable(&error) => Err(error),
-        Err(Error { kind: ErrorKind::Reply | ErrorKind::Denied, .. }) => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 async fn connect(session: &Session<'_>, node: &Node) -> Result<Connection> {

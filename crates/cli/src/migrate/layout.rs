@@ -1,5 +1,6 @@
 //! Finds the old servers, and assigns each target to a shard. A deployment without cluster mode is one shard.
 
+use super::facts::{follows, is_failing_over, is_master, is_same, upstream, version};
 use super::sentinel::Sentinel;
 use super::{Arguments, Findings, files};
 use crate::admin::address::Address;
@@ -147,35 +148,6 @@ impl Shard {
         }
         Ok(current)
     }
-}
-
-pub(super) fn is_same(one: &Node, other: &Node) -> bool {
-    one.info.text("run_id") == other.info.text("run_id")
-}
-
-pub(super) fn is_master(node: &Node) -> bool {
-    node.info.text("role") == "master"
-}
-
-/// The major and minor version of Redis that the server is compatible with.
-pub(super) fn version(node: &Node) -> (u32, u32) {
-    let mut parts = node.info.text("redis_version").split('.').map(|part| part.parse().unwrap_or(0));
-    (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
-}
-
-pub(super) fn is_failing_over(node: &Node) -> bool {
-    !matches!(node.info.text("master_failover_state"), "" | "no-failover")
-}
-
-fn upstream(node: &Node) -> Option<Address> {
-    format!("{}:{}", node.info.text("master_host"), node.info.text("master_port")).parse().ok()
-}
-
-/// Whether `replica` replicates from `master`. The replication ID is compared too, because the replica may know its
-/// master under another name.
-fn follows(replica: &Node, master: &Node) -> bool {
-    let shares_history = replica.info.text("master_replid") == master.info.text("master_replid");
-    upstream(replica).is_some_and(|address| address == master.address || shares_history)
 }
 
 fn require_unused(target: &Node) -> Result<()> {

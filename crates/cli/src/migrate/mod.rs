@@ -8,6 +8,7 @@ mod capacity;
 mod compare;
 mod compatibility;
 mod copy;
+mod facts;
 mod files;
 mod fingerprint;
 mod keys;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use russet_protocols::replication::features::rdb_version_to_assume;
 
-use super::layout::{Shard, is_master, version};
+use super::facts::{is_master, version};
+use super::layout::Shard;
 use super::{Findings, Migration, capacity, list, login};
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, FrameExt};

@@ -2,7 +2,8 @@
 
 use indicatif::HumanBytes;
 
-use super::layout::{Shard, is_failing_over, is_master, is_same};
+use super::facts::{is_failing_over, is_master, is_same};
+use super::layout::Shard;
 use super::settings::{Candidacy, persist, set_candidacy};
 use super::sync::{catch_up, follow};
 use super::{Migration, capacity};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 
-use super::layout::{Shard, is_master};
+use super::facts::is_master;
+use super::layout::Shard;
 use super::settings::{Candidacy, set_candidacy};
 use super::{Migration, list};
 use crate::admin::address::Address;

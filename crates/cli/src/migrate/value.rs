@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::capacity::PAGE_BYTES_MIN;
+use super::facts::version;
 use super::keys::{Database, shared};
-use super::layout::version;
 use super::stream;
 use crate::admin::Result;
 use crate::admin::capacity::size_class;

@@ -15,8 +15,8 @@ use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::{Error, Result, bail};
 use crate::config::Config;
-use crate::local::process::CONFIG;
-use crate::local::{reserve_any_port, write_private};
+use crate::local::files::{CONFIG, write_private};
+use crate::local::reserve_any_port;
 use crate::output::PathContext;
 use crate::session::{Deadline, Options, Session};
 

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::host::Readers;
-
 /// An append-only file handle. Several threads may hold it, so that one can append while another syncs.
 pub trait DiskFile: Send + Sync {
     /// Appends bytes and returns how many were written, which may be fewer than given.
@@ -551,4 +549,13 @@ impl Disk for MemoryDisk {
         let names = files.keys().filter(|path| parent(path) == dir).filter_map(|path| path.file_name());
         Ok(names.map(PathBuf::from).collect())
     }
+}
+
+/// Who may read a file once its content has been replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readers {
+    /// The file keeps its mode.
+    Unchanged,
+    /// The content holds a secret, so other users lose their access.
+    OwnerAndGroup,
 }

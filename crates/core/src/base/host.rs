@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::disk::Disk;
+use super::disk::{Disk, Readers};
 use super::job::{Breathe, CpuClock, Job, Sleep, Wake};
 
 /// Facts about the process, for INFO.
@@ -45,15 +45,6 @@ impl Slack {
     pub fn new(gap_bytes: usize, unused_bytes: usize) -> Slack {
         Slack { gap_bytes, unused_bytes }
     }
-}
-
-/// Who may read a file once its content has been replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Readers {
-    /// The file keeps its mode.
-    Unchanged,
-    /// The content holds a secret, so other users lose their access.
-    OwnerAndGroup,
 }
 
 /// The operating system services available to a node.

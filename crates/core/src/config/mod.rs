@@ -3,7 +3,6 @@
 //! a change (the caller of [`set`](set::set) applies them), Sentinel's own directives, and ACL rules. `main` loads the
 //! configuration, `commands/config` reads and changes it, and all modules read its fields.
 
-pub mod built_in;
 mod bus;
 mod choice;
 mod databases;

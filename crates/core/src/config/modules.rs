@@ -12,21 +12,22 @@ pub struct BuiltInModule {
 }
 
 /// The built-in modules other than `timeseries`.
-pub(crate) const BUILT_IN_MODULES: [BuiltInModule; 4] = [
+pub const BUILT_IN_MODULES: [BuiltInModule; 5] = [
     BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
     BuiltInModule { name: "search", version: 80_000, files: &["redisearch.so", "libsearch.so"] },
+    TIME_SERIES,
     BuiltInModule { name: "vectorset", version: 1, files: &["vset.so"] },
 ];
 
-pub(super) const TIME_SERIES: BuiltInModule =
+const TIME_SERIES: BuiltInModule =
     BuiltInModule { name: "timeseries", version: 81_000, files: &["redistimeseries.so"] };
 
 impl BuiltInModule {
     /// The module whose shared library this path names.
     pub fn of_path(path: &[u8]) -> Option<BuiltInModule> {
         let file = path.rsplit(|byte| *byte == b'/').next()?;
-        super::built_in::ALL_MODULES.into_iter().find(|module| module.files.iter().any(|name| name.as_bytes() == file))
+        BUILT_IN_MODULES.into_iter().find(|module| module.files.iter().any(|name| name.as_bytes() == file))
     }
 }
 

@@ -6,7 +6,7 @@
 use super::file::{ConfigFiles, DEPTH_MAX, FILES_MAX, Sources, included_paths, is_toml, text_of, words_of};
 use super::words::split_words;
 use super::{Config, Directive, Flags, Origin, modules};
-use crate::base::host::Readers;
+use crate::base::disk::Readers;
 
 /// A line of the configuration.
 pub struct SourceLine {

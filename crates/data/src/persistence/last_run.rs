@@ -14,8 +14,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::base::disk::{Disk, append_all, parent, reason};
-use crate::base::host::Readers;
+use crate::base::disk::{Disk, Readers, append_all, parent, reason};
 use crate::base::log;
 
 use super::reserve::Reserve;

@@ -19,8 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::disk::{Disk, append_all, parent, reason};
-use crate::base::host::Readers;
+use crate::base::disk::{Disk, Readers, append_all, parent, reason};
 use crate::base::log;
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;

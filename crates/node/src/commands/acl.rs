@@ -4,19 +4,19 @@
 use std::path::Path;
 
 use crate::acl::roles::role_text;
-use crate::acl::selector::Selector;
-use crate::acl::{self, DEFAULT_USER, User, catalog, file};
-use crate::base::host::Readers;
+use crate::acl::{self, DEFAULT_USER, catalog, file};
+use crate::base::disk::Readers;
 use crate::base::number::format_f64;
 use crate::base::shown::shown;
 use crate::base::{disk, log};
-use crate::resp::{CommandError, Reply};
+use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::permission::check_user;
 use crate::state::{
     Command, CommandResult, Handler, Outcome, Server, ServerContext, context, external_users, next_start, permission,
 };
 
+use super::acl_permissions::{permission_fields, write_permissions};
 use super::{acl_roles, help};
 
 /// The commands of this family.
@@ -246,43 +246,6 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
         }
     }
     Ok(Outcome::Done)
-}
-
-/// The number of map entries that `write_permissions` writes.
-pub(super) fn permission_fields(user: &User) -> usize {
-    4 + usize::from(!user.root.allows_all_dbs())
-}
-
-/// Writes the own selectors of a user or a role as entries of a map.
-pub(super) fn write_permissions(reply: &mut Reply<'_>, user: &User) {
-    write_selector(reply, &user.root);
-    write_databases(reply, user.root.dbs_text());
-    reply.bulk(b"selectors");
-    reply.array(user.selectors.len());
-    for selector in &user.selectors {
-        let dbs = selector.dbs_text();
-        reply.map(3 + usize::from(dbs.is_some()));
-        write_selector(reply, selector);
-        write_databases(reply, dbs);
-    }
-}
-
-/// Writes a selector's database restriction, if it has one. A selector that allows no database is shown as an empty
-/// string instead of a rule.
-fn write_databases(reply: &mut Reply<'_>, dbs: Option<String>) {
-    if let Some(dbs) = dbs {
-        reply.bulk(b"databases");
-        reply.bulk(if dbs == "resetdbs" { b"" } else { dbs.as_bytes() });
-    }
-}
-
-fn write_selector(reply: &mut Reply<'_>, selector: &Selector) {
-    reply.bulk(b"commands");
-    reply.bulk(selector.commands_text().as_bytes());
-    reply.bulk(b"keys");
-    reply.bulk(&selector.keys_text());
-    reply.bulk(b"channels");
-    reply.bulk(&selector.channels_text());
 }
 
 const ACL_HELP: Command = Command {

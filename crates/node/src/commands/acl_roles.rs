@@ -1,6 +1,6 @@
 //! The subcommands of ACL that manage roles, as in Valkey 9.2.
 
-use super::acl::{permission_fields, write_permissions};
+use super::acl_permissions::{permission_fields, write_permissions};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::spec::*;

@@ -4,6 +4,7 @@
 //! Called by `dispatch` through the command table.
 
 pub mod acl;
+mod acl_permissions;
 mod acl_roles;
 pub mod array;
 pub mod bitmap;

@@ -4,10 +4,9 @@
 //! nodes.conf, with an fsync for `SaveNeed::Synced`. `finish_call` queues that write, recomputes the cluster state, and
 //! reports role changes and lost slots to the server.
 
-use super::Cluster;
-use super::SaveNeed;
 use super::manual::Failover;
 use super::node::{Address, MYSELF, Node, NodeFlags, NodeId, NodeKey};
+use super::{Cluster, EPOCHS_AHEAD, SaveNeed};
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
@@ -425,7 +424,7 @@ impl Cluster {
             Failover::Takeover => {
                 log::unlimited_warning("Taking over the master (user request).");
                 // Skip any epochs that the master may have taken without this node's knowledge.
-                self.current_epoch += super::election::EPOCHS_AHEAD;
+                self.current_epoch += EPOCHS_AHEAD;
                 // A master needs recent contact with a majority, but as a replica this node has skipped pings.
                 self.trust_gossip_for_skipped_pings();
                 self.take_over(self.current_epoch);

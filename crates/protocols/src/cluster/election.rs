@@ -26,7 +26,7 @@ use super::failback::Departure;
 use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
-use super::{Cluster, SaveNeed};
+use super::{Cluster, EPOCHS_AHEAD, SaveNeed};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
@@ -39,10 +39,6 @@ const STAGGER_US: u64 = 30_000;
 const FIRST_VOTE_TIMEOUT_US: u64 = 1_000_000;
 /// The maximum random delay before a manual election is retried. It is short, because the master has paused writes.
 const MANUAL_RETRY_US_MAX: u64 = 100_000;
-/// The number of epochs that a replica skips when it replaces a master without its agreement. A master can increment
-/// its epoch once or twice without votes when it claims slots, and may crash or be partitioned before any node learns
-/// of that. If it returns, its epoch must still be lower than its successor's.
-pub(super) const EPOCHS_AHEAD: u64 = 8;
 
 /// How long a candidate waits before an early election. Other nodes can object during this time, or stop too if the
 /// whole cluster is being shut down.

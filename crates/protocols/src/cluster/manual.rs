@@ -18,14 +18,12 @@ use super::authority::{Dispute, Party};
 use super::node::{MYSELF, NodeId, NodeKey};
 use super::shutdown_failover::ShutdownFailover;
 use super::wire::{Body, Header, Kind, RunId, StatusFlags};
-use super::{Cluster, Event, SaveNeed, failback};
+use super::{Cluster, Event, POLL_US, SaveNeed, failback};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
 /// The module ID of the message by which a replica tells its master that it will not win its manual failover.
 pub(super) const GAVE_UP: [u8; 8] = *b"russetGU";
-/// The polling interval while waiting for the server to pause writes.
-pub(super) const POLL_US: u64 = 1000;
 /// The mode of CLUSTER FAILOVER.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {

@@ -59,6 +59,14 @@ use wire::{Durability, Kind, RunId, StatusFlags};
 /// The interval of the periodic checks, in microseconds.
 const CRON_US: u64 = 100_000;
 
+/// The number of epochs that a replica skips when it replaces a master without its agreement. A master can increment
+/// its epoch once or twice without votes when it claims slots, and may crash or be partitioned before any node learns
+/// of that. If it returns, its epoch must still be lower than its successor's.
+pub(super) const EPOCHS_AHEAD: u64 = 8;
+
+/// The polling interval while waiting for the server to pause writes.
+pub(super) const POLL_US: u64 = 1000;
+
 /// The server state that the cluster state machine depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LocalState {

@@ -17,12 +17,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::Cluster;
 use super::failback::KEEP;
 use super::failure::can_take_over;
-use super::manual::POLL_US;
 use super::node::{MYSELF, Node, NodeKey};
 use super::wire::{Body, Durability, Kind, Status, StatusFlags};
+use super::{Cluster, POLL_US};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 

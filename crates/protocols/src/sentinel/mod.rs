@@ -9,6 +9,7 @@
 mod admin;
 mod candidates;
 mod conf;
+mod election;
 mod failover;
 mod failure;
 mod hello;
@@ -18,11 +19,13 @@ mod lookups;
 mod master;
 mod names;
 mod replies;
+mod reports;
 mod scripts;
 mod settings;
 mod sync_replication;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 pub use admin::{MonitorRefusal, SetRefusal, is_script_option};
 pub use failover::{FailoverRefusal, Reason};

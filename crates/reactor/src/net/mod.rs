@@ -36,15 +36,17 @@ use crate::base::log;
 use crate::base::table::{SHRINK_INTERVAL_US, Table, shrink_slots};
 use crate::base::time::MonoTime;
 use crate::config::Config;
+use crate::jobs::JOBS;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
 use crate::state::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
 use super::freeing::Freeing;
 use super::freeze::FreezeDetector;
-use super::host::{Changes, Clock};
+use super::host::Changes;
 use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::{sys, tls};
+use crate::clock::Clock;
 use connection::Connection;
 use departed::Departed;
 use io_threads::IoThreads;
@@ -72,8 +74,6 @@ const STALL_US: u64 = 1000;
 const DECAY_US: u64 = 50_000;
 
 const SIGNALS: Token = Token(usize::MAX);
-/// Jobs wake the poll with this token.
-pub(super) const JOBS: Token = Token(usize::MAX - 1);
 const FIRST_LISTENER: usize = usize::MAX - 1000;
 
 /// The event loop and all the state that it owns.

@@ -8,7 +8,6 @@ use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, OtherError};
 
 use super::chain_certificate::ChainCertificate;
-use super::restrictions::Purpose;
 use crate::base::log;
 
 pub(super) struct Refusal {
@@ -129,4 +128,11 @@ impl fmt::Display for Rule {
             Rule::TooComplex => write!(f, "the chain has too many certificates or names to verify"),
         }
     }
+}
+
+/// The peer's side of the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Client,
+    Server,
 }

@@ -13,7 +13,7 @@ use super::extensions::{
     DIGITAL_SIGNATURE, KEY_AGREEMENT, KEY_CERT_SIGN, KEY_ENCIPHERMENT, NETSCAPE_CLIENT, NETSCAPE_SERVER,
 };
 use super::names::GeneralName;
-use super::refusal::{Refusal, Rule};
+use super::refusal::{Purpose, Refusal, Rule};
 
 /// The most comparisons of a name with a constraint for one peer. Beyond that, the peer is refused.
 const COMPARISONS_MAX: usize = 250_000;
@@ -21,13 +21,6 @@ const COMPARISONS_MAX: usize = 250_000;
 // Old CAs have the purpose "server-gated cryptography" in place of `serverAuth`.
 const NETSCAPE_SGC: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.4.1");
 const MICROSOFT_SGC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.311.10.3.3");
-
-/// The peer's side of the handshake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Client,
-    Server,
-}
 
 /// Checks the candidate paths of one peer.
 pub(super) struct Restrictions {

@@ -12,8 +12,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use webpki::RawPublicKeyEntity;
 
 use super::chain_certificate::ChainCertificate;
-use super::refusal::{Refusal, Rule};
-use super::restrictions::{Purpose, Restrictions};
+use super::refusal::{Purpose, Refusal, Rule};
+use super::restrictions::Restrictions;
 use super::trust::Trusted;
 use super::{certificate, path};
 

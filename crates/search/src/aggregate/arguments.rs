@@ -1,8 +1,10 @@
 //! The syntax of FT.AGGREGATE. Names of properties are resolved later, by `plan`.
 
-use super::plan::SORTED_ROWS_DEFAULT;
 use super::reducer::Operation;
-use super::{CursorOptions, EXPRESSION_BYTES_MAX, GROUPINGS_MAX, PROPERTIES_MAX, SAMPLE_LEN_MAX, STEPS_MAX, error};
+use super::{
+    CursorOptions, EXPRESSION_BYTES_MAX, GROUPINGS_MAX, PROPERTIES_MAX, SAMPLE_LEN_MAX, SORTED_ROWS_DEFAULT, STEPS_MAX,
+    error,
+};
 use crate::arguments::{
     check_limit, excerpt, parse_count, refuse_unsupported, take_count, take_keyword, take_list, take_number, take_value,
 };

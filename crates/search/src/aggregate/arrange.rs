@@ -4,10 +4,9 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use super::ROWS_MAX;
-use super::plan::ID_SLOT;
 use super::records::check_bytes;
 use super::value::Value;
+use super::{ID_SLOT, ROWS_MAX};
 use crate::arguments::check_limit;
 use crate::resp::CommandError;
 use crate::{Budget, Progress};

@@ -103,3 +103,7 @@ fn error(text: impl Into<std::borrow::Cow<'static, str>>) -> CommandError {
 fn malformed() -> CommandError {
     CommandError::err("malformed partial aggregation result")
 }
+/// The slot that identifies a row and breaks ties in sorts: the key of a document, or the properties of a group.
+pub(crate) const ID_SLOT: usize = 0;
+/// The number of rows that SORTBY keeps if it has neither MAX nor LIMIT.
+pub(super) const SORTED_ROWS_DEFAULT: usize = 10;

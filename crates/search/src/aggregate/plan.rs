@@ -8,17 +8,13 @@ use super::group::Group;
 use super::hybrid::slot;
 use super::reducer::{Operation, Reducer};
 use super::value::{Value, Work};
-use super::{PROPERTIES_MAX, error};
+use super::{ID_SLOT, PROPERTIES_MAX, SORTED_ROWS_DEFAULT, error};
 use crate::arguments::{check_limit, excerpt};
 use crate::query::Query;
 use crate::resp::CommandError;
 use crate::results::Projection;
 use crate::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 
-/// The slot that identifies a row and breaks ties in sorts: the key of a document, or the properties of a group.
-pub(crate) const ID_SLOT: usize = 0;
-/// The number of rows that SORTBY keeps if it has neither MAX nor LIMIT.
-pub(super) const SORTED_ROWS_DEFAULT: usize = 10;
 /// From this dialect on, a JSON path yields the array of all its matches.
 const ARRAY_DIALECT: u8 = 3;
 

@@ -6,9 +6,8 @@ use std::collections::btree_map::Entry;
 use smallvec::SmallVec;
 
 use super::arrange::SortKey;
-use super::plan::ID_SLOT;
 use super::value::{Reader, Value, Work, check_row_bytes, from_ordered_bytes, ordered_bytes, write_sized};
-use super::{ROWS_MAX, malformed};
+use super::{ID_SLOT, ROWS_MAX, malformed};
 use crate::Budget;
 use crate::arguments::check_limit;
 use crate::base::murmur::murmur64a;

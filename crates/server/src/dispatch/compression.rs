@@ -7,7 +7,7 @@ use crate::base::time::MonoTime;
 use crate::keyspace::Keyspace;
 use crate::keyspace::evict::EvictionPolicy;
 use crate::state::Server;
-use crate::state::memory::UNLIMITED;
+use crate::state::pressure::UNLIMITED;
 use crate::storage::alloc;
 use crate::storage::headroom::Headroom;
 use crate::time_share;

@@ -32,6 +32,7 @@ use crate::time_share;
 
 use super::aof::{backup, rewrite};
 use super::propagation_error::{self, Origin};
+use super::replication::lost_data::BEGAN_EMPTY;
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
 use super::{aof, lineage};
@@ -204,9 +205,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             Loaded::End(report) => {
                 // A replica can tell only from the snapshot that its master runs Redis 8. It records that fact in its
                 // own snapshots.
-                let is_redis_8 = state.from == LoadedFrom::Master
-                    && !report.has_aux(full_sync::BEGAN_EMPTY)
-                    && !report.predates_redis_8();
+                let is_redis_8 =
+                    state.from == LoadedFrom::Master && !report.has_aux(BEGAN_EMPTY) && !report.predates_redis_8();
                 keyspace.policy.replays_redis_8_json = is_redis_8 || report.has_aux(REDIS_8_STREAM);
                 let check = |keyspace: &mut Keyspace| super::pinned::check_loaded(keyspace, report.pinned);
                 let checked = match &mut state.aside {

@@ -19,7 +19,7 @@ use crate::storage::alloc;
 use crate::storage::alloc::thread_allocated_bytes;
 
 use super::paid_defrag::PaidDefrag;
-use super::pressure::Pressure;
+use super::pressure::{Pressure, UNLIMITED};
 use super::tls_sessions::TLS_SESSION_BYTES;
 use super::uploads::Uploads;
 use super::{ClientId, Server};
@@ -58,8 +58,6 @@ const SCAN_WINDOW_MIN: usize = 512 << 10;
 pub(crate) const SCAN_WINDOW_MAX: usize = 8 << 20;
 /// Writers do not wait for the lazy-free thread to free fewer bytes.
 const AWAITED_FREEING_MIN: usize = 2 << 20;
-/// Stands for no limit, and does not overflow in sums.
-pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 
 /// The current memory limits, and the state of the mechanisms that enforce them.
 #[derive(Debug, Default)]

@@ -1,13 +1,15 @@
 //! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
 //! `service::memory` computes it.
 
-use super::memory::UNLIMITED;
 use crate::base::host::Host;
 use crate::storage::headroom::Headroom;
 
 /// The process is about to be killed once less than `1 / FATAL_RESERVE_DIVISOR` of its limit is left.
 const FATAL_RESERVE_DIVISOR: usize = 128;
 const FATAL_RESERVE_MIN: usize = 1 << 20;
+
+/// Stands for no limit, and does not overflow in sums.
+pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 
 /// The result of the last reading of the resident memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,6 @@
 //! unexpected position, so most rules also hide the words that they do not recognize. The audit log has its own,
 //! stricter rules (`audit::commands`).
 
-use super::audit::commands::SENTINEL_OPTIONS;
 use super::table::CommandTable;
 use crate::acl::Acl;
 use crate::base::number::parse_i64;
@@ -15,6 +14,10 @@ use crate::resp::CommandError;
 pub(crate) const REDACTED: &str = "(redacted)";
 /// An error is searched for at most this many hidden words, because both the error and the request can be very long.
 const SEARCHED_WORDS_MAX: usize = 16;
+
+pub(in crate::state) const SENTINEL_OPTIONS: &str = "down-after-milliseconds failover-timeout parallel-syncs quorum \
+    auth-pass auth-user notification-script client-reconfig-script rename-command sentinel-user sentinel-pass \
+    announce-ip announce-port announce-hostnames resolve-hostnames loglevel";
 
 /// The request, with every argument replaced that may be a secret.
 pub(crate) fn redact<'a>(table: &CommandTable, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {

@@ -11,6 +11,7 @@ mod permissions;
 mod redact;
 mod relay;
 mod sessions;
+mod words;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Removes the names of keys that a user may not read. ACL rules check only a command's arguments, so SCAN, INFO and
 //! the logs would otherwise reveal the name of any key.
 
-use super::relay::Words;
+use super::words::Words;
 use crate::acl::{Access, User};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::http::prometheus::attribute;

@@ -12,6 +12,7 @@ use super::dialer::{REPLY_BYTES_MAX, TIMEOUT, Target};
 use super::encode::encode;
 use super::redact::redact;
 use super::sessions::Session;
+use super::words::Words;
 use crate::acl::User;
 use crate::admin::address::Address;
 use crate::admin::connection::{Connection, Frame};
@@ -69,27 +70,6 @@ pub(super) struct Batch {
     #[serde(default)]
     db: u32,
     commands: Vec<Vec<String>>,
-}
-
-/// A command and its arguments; never empty.
-pub(super) struct Words(Vec<Vec<u8>>);
-
-impl Words {
-    fn parse(words: &[String]) -> Option<Words> {
-        let bytes = words.iter().map(|word| word.chars().map(|character| u8::try_from(character).ok()).collect());
-        if words.is_empty() {
-            return None;
-        }
-        bytes.collect::<Option<_>>().map(Words)
-    }
-
-    /// Finds this command among names such as `get` and `config set`.
-    pub(super) fn find<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
-        let has = |(index, part): (usize, &str)| {
-            self.0.get(index).is_some_and(|word| word.eq_ignore_ascii_case(part.as_bytes()))
-        };
-        names.iter().copied().find(|name| name.split(' ').enumerate().all(has))
-    }
 }
 
 pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<Response> {

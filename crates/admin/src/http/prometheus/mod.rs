@@ -13,7 +13,8 @@ use russet_data::keyspace::cache_stats::{Figures, Report, metrics};
 use super::state::State;
 use crate::base::time::MonoTime;
 use crate::state::Server;
-use crate::state::metrics::info::{self, fields};
+use crate::state::metrics::field_text::fields;
+use crate::state::metrics::info;
 use crate::state::metrics::latency::Histogram;
 use table::{Kind, LISTS, SCALARS};
 

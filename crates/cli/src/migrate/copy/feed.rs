@@ -21,7 +21,7 @@ use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
 use crate::migrate::capacity;
-use crate::migrate::keys::{is_unavailable, optional};
+use crate::migrate::facts::{is_unavailable, optional};
 use crate::output::note;
 use crate::reply::send;
 use crate::session::concurrently;

@@ -11,8 +11,7 @@ use super::side::{Masters, Side};
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result, bail};
-use crate::migrate::keys::optional;
-use crate::migrate::layout::version;
+use crate::migrate::facts::{optional, version};
 use crate::migrate::stream::field;
 use crate::session::concurrently;
 

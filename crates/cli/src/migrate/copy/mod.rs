@@ -29,7 +29,7 @@ use clap::Args;
 use futures_util::future::select;
 
 use super::Arguments;
-use super::keys::is_unavailable;
+use super::facts::is_unavailable;
 use super::throttle::Throttle;
 use crate::admin::{Result, bail};
 use crate::output::{Outcome, counted, note};

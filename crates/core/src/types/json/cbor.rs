@@ -1,9 +1,9 @@
 //! The CBOR (RFC 8949) that Redis 8.8 and later save, with the little-endian typed arrays of RFC 8746.
 
 use super::builder::Builder;
+use super::decoding::{MALFORMED, TOO_DEEP, finite, utf8};
 use super::limits::DEPTH_MAX;
 use super::precision::{Precision, half_to_f32};
-use super::rdb::{MALFORMED, TOO_DEEP, finite, utf8};
 use super::{Document, Kind, Number, Value};
 
 const BYTES: u8 = 2;

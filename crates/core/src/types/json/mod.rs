@@ -16,6 +16,7 @@
 
 mod builder;
 mod cbor;
+mod decoding;
 mod defrag;
 mod document;
 mod format;

@@ -3,6 +3,7 @@
 use crate::storage::module::FieldReader;
 
 use super::builder::Builder;
+use super::decoding::{MALFORMED, TOO_DEEP, finite, utf8};
 use super::limits::DEPTH_MAX;
 use super::{Document, Kind, Number, Value, cbor};
 
@@ -10,9 +11,6 @@ use super::{Document, Kind, Number, Value, cbor};
 pub(super) const TEXT_VERSION: u64 = 3;
 /// CBOR, which Redis 8.8 and later write.
 pub(super) const CBOR_VERSION: u64 = 4;
-
-pub(super) const MALFORMED: &str = "a malformed JSON document";
-pub(super) const TOO_DEEP: &str = "a JSON document that is nested too deeply";
 
 /// The node kinds of version 0.
 mod node {
@@ -80,12 +78,4 @@ fn load_node(
         _ => return Err(MALFORMED),
     }
     Ok(())
-}
-
-pub(super) fn utf8(bytes: &[u8]) -> Result<&[u8], &'static str> {
-    str::from_utf8(bytes).map(str::as_bytes).map_err(|_| "a JSON string that is not UTF-8")
-}
-
-pub(super) fn finite(value: f64) -> Result<Value<'static>, &'static str> {
-    Number::float(value).map(Value::Number).ok_or("a JSON number that is not finite")
 }

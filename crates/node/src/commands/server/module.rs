@@ -3,7 +3,7 @@
 
 use crate::base::log;
 use crate::base::quote::quoted;
-use crate::config::built_in::ALL_MODULES;
+use crate::config::modules::BUILT_IN_MODULES;
 
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
@@ -76,8 +76,8 @@ fn module_list(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// The modules, as MODULE LIST and HELLO show them.
 pub(in crate::commands) fn write_list(reply: &mut Reply<'_>) {
-    reply.array(ALL_MODULES.len());
-    for module in ALL_MODULES {
+    reply.array(BUILT_IN_MODULES.len());
+    for module in BUILT_IN_MODULES {
         reply.map(4);
         reply.bulk(b"name");
         reply.bulk(module.name.as_bytes());

@@ -22,10 +22,9 @@ use super::tally::Tally;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::arbiter::{Message, MessageKind};
-use crate::cluster::election::EPOCHS_AHEAD;
 use crate::cluster::node::{Node, NodeKey};
 use crate::cluster::wire::{Header, StatusFlags};
-use crate::cluster::{CRON_US, Cluster, Event, SaveNeed};
+use crate::cluster::{CRON_US, Cluster, EPOCHS_AHEAD, Event, SaveNeed};
 
 /// How long a winner waits for its former master to replicate it, before it asks the voters instead.
 const CONCESSION_US: u64 = 100_000;

@@ -24,7 +24,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::log;
 use crate::base::table::shrink_slots;
 use crate::base::time::MonoTime;
-use crate::host::Clock;
+use crate::clock::Clock;
 use crate::logging::emergency;
 use crate::resp::output::{Chunk, Detached};
 use crate::storage::alloc;

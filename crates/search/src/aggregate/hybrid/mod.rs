@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::merger::write_properties;
-use super::plan::ID_SLOT;
 use super::records::{Records, check_bytes};
 use super::value::Value;
-use super::{Partial, malformed};
+use super::{ID_SLOT, Partial, malformed};
 use crate::base::number::format_f64;
 use crate::index::Index;
 use crate::resp::{CommandError, Reply};

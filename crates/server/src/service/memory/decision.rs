@@ -17,9 +17,8 @@
 
 use crate::base::host::Slack;
 use crate::state::client::messages::BACKLOG_MIN;
-use crate::state::memory::UNLIMITED;
 use crate::state::paid_defrag::Pages;
-use crate::state::pressure::Level;
+use crate::state::pressure::{Level, UNLIMITED};
 
 /// The margin is `1 / MARGIN_DIVISOR` of the limit, clamped to `MARGIN_MIN..=MARGIN_MAX`.
 const MARGIN_DIVISOR: usize = 16;

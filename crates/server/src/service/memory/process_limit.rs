@@ -11,8 +11,8 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::dispatch::defrag;
 use crate::state::Server;
-use crate::state::memory::{Memory, UNLIMITED};
-use crate::state::pressure::Pressure;
+use crate::state::memory::Memory;
+use crate::state::pressure::{Pressure, UNLIMITED};
 use crate::storage::alloc;
 use crate::storage::arena::purge_completely;
 

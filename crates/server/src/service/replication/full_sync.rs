@@ -20,8 +20,8 @@ use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::base::log;
 use crate::config::{Config, ReplDisklessLoad};
+use crate::keyspace::Keyspace;
 use crate::keyspace::load::OnExisting;
-use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::persistence::aof::lineage::Lineage;
 use crate::persistence::claims::{Claimant, Written};
@@ -40,15 +40,12 @@ use crate::service::sync_replication::SyncContext;
 use crate::state::Server;
 use crate::state::scripting::Freeing;
 
+use super::lost_data::{BEGAN_EMPTY, has_keys};
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::{PersistenceContext, aof, decoder, lineage, snapshot, sync_replication, workers};
 
-/// The RDB AUX field in which a master that started without data lists every replication ID that it has had since. A
-/// replica whose ID is listed got its data from this process, so the master did not lose that data in a restart. The
-/// field is empty if the process started with data.
-pub(crate) const BEGAN_EMPTY: &str = "began-empty";
 /// A received snapshot is written to a file whose name consists of `TEMP_PREFIX`, the process ID and `TEMP_SUFFIX`.
 const TEMP_PREFIX: &str = "temp-";
 const TEMP_SUFFIX: &str = ".master.rdb";
@@ -155,10 +152,6 @@ pub(super) fn is_loaded_directly(keyspace: &mut Keyspace, config: &Config) -> bo
         ReplDisklessLoad::OnEmptyDb => !has_keys(keyspace),
         ReplDisklessLoad::Swapdb | ReplDisklessLoad::Flushdb | ReplDisklessLoad::FlushBeforeLoad => true,
     }
-}
-
-pub(crate) fn has_keys(keyspace: &mut Keyspace) -> bool {
-    (0..keyspace.databases()).any(|db| !keyspace.db(DbIndex(db as u16)).is_empty())
 }
 
 /// The snapshot cannot be received, so the link to the master must be closed.

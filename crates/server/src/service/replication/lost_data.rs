@@ -22,6 +22,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
+use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::last_run::{LastRun, RunState};
 use crate::persistence::load::Head;
 use crate::persistence::rdb::load::LoadError;
@@ -32,7 +33,6 @@ use crate::service::replication::ReplicationContext;
 use crate::state::ClientId;
 use crate::state::sync_replication::SyncReplication;
 
-use super::full_sync::{BEGAN_EMPTY, has_keys};
 use super::master;
 
 /// How long a replica outside a cluster refuses an empty master.
@@ -274,4 +274,13 @@ pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
         master.safety_copy = SafetyCopy::Due;
         master.retry_at = now;
     }
+}
+
+/// The RDB AUX field in which a master that started without data lists every replication ID that it has had since. A
+/// replica whose ID is listed got its data from this process, so the master did not lose that data in a restart. The
+/// field is empty if the process started with data.
+pub(crate) const BEGAN_EMPTY: &str = "began-empty";
+
+pub(crate) fn has_keys(keyspace: &mut Keyspace) -> bool {
+    (0..keyspace.databases()).any(|db| !keyspace.db(DbIndex(db as u16)).is_empty())
 }

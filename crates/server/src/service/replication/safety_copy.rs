@@ -23,6 +23,7 @@ use crate::service::replication::ReplicationContext;
 use crate::service::snapshot::{self, Waiting};
 use crate::state::Server;
 
+use super::lost_data::has_keys;
 use super::master;
 
 const RETRY_US: u64 = 5_000_000;
@@ -50,7 +51,7 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
     if server.now.mono < retry_at || !snapshot::is_free(server) {
         return true;
     }
-    if !super::full_sync::has_keys(&mut server.keyspace) {
+    if !has_keys(&mut server.keyspace) {
         set_state(&mut server.replication, SafetyCopy::NotNeeded);
         return false;
     }
@@ -69,7 +70,7 @@ fn note_restored_files(server: &mut Server) {
         return;
     }
     server.persistence.last_run = LastRun::Stopped;
-    if super::full_sync::has_keys(&mut server.keyspace) {
+    if has_keys(&mut server.keyspace) {
         log::warning(
             "The data files of this node were replaced, but it is a replica: the resync will overwrite them. To restore a \
              backup, stop the whole shard and put the backup on its current master.",

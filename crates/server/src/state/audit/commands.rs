@@ -6,7 +6,7 @@
 use super::record::{Record, text};
 use crate::acl::catalog::category;
 use crate::config::{Directive, Shape};
-use crate::state::secrets::REDACTED;
+use crate::state::secrets::{REDACTED, SENTINEL_OPTIONS};
 use crate::state::table::CommandEntry;
 use crate::state::{CommandId, Server};
 
@@ -71,9 +71,6 @@ const TABLE: &[(Harmless, &str)] = &[
 
 const PLAIN_RULES: &str = "on off nopass resetpass reset allkeys resetkeys allchannels resetchannels allcommands \
                            nocommands alldbs resetdbs clearselectors ~* &* %R~* %W~* %RW~*";
-pub(in crate::state) const SENTINEL_OPTIONS: &str = "down-after-milliseconds failover-timeout parallel-syncs quorum \
-    auth-pass auth-user notification-script client-reconfig-script rename-command sentinel-user sentinel-pass \
-    announce-ip announce-port announce-hostnames resolve-hostnames loglevel";
 
 /// Whether any request of this command is audited. A subcommand's name has the form `config|set`.
 pub fn is_audited(name: &str) -> bool {

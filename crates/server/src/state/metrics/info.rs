@@ -11,14 +11,17 @@ use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
 use crate::pubsub::Kind;
-use crate::state::memory::{Budget, UNLIMITED};
+use crate::state::memory::Budget;
 use crate::state::metrics::history::History;
+use crate::state::pressure::UNLIMITED;
 use crate::storage::alloc::AllocatorStats;
 use crate::storage::template;
 
+use super::field_text::fields;
 use super::process_sample::ProcessSample;
 use super::stats::{IoThreadStats, Stall};
 use super::{history, hotkeys, replication_info};
+use crate::config::modules::BUILT_IN_MODULES;
 use crate::state::certificates::Certificates;
 use crate::state::client::Client;
 use crate::state::{ClientFlags, ClientId, Server};
@@ -154,22 +157,6 @@ pub(crate) fn as_standalone(text: &str) -> String {
     });
     lines.collect()
 }
-
-/// Appends `name:value` lines. A line break within a value becomes a space.
-#[macro_export]
-macro_rules! fields {
-    ($out:expr; $($name:literal: $value:expr;)*) => {
-        $({
-            use $crate::state::metrics::field_text::FieldText as _;
-            $out.push_str(concat!($name, ":"));
-            let value_start = $out.len();
-            // Writing to a string cannot fail.
-            let _ = write!($out, "{}", $value);
-            $out.end_field(value_start);
-        })*
-    };
-}
-pub use fields;
 
 /// A human-readable size, such as `1.50K`.
 pub fn human(bytes: u64) -> String {
@@ -753,7 +740,7 @@ fn write_cpu(process: &ProcessFacts, out: &mut String) {
 }
 
 fn write_modules(_: &Server, out: &mut String) {
-    for BuiltInModule { name, version, .. } in crate::config::built_in::ALL_MODULES {
+    for BuiltInModule { name, version, .. } in BUILT_IN_MODULES {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
         }

@@ -9,7 +9,7 @@ use crate::replication::master_link::Master;
 use crate::replication::replicas::Stage;
 use crate::replication::retention::Absent;
 
-use super::info::fields;
+use super::field_text::fields;
 use crate::state::older_replicas::Lockout;
 use crate::state::{ClientId, Server};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::info::fields;
+use super::field_text::fields;
 use crate::state::Server;
 use crate::state::sync_replication::State;
 

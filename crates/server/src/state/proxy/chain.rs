@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::part::allocated;
 use crate::storage::Shared;
+use crate::storage::alloc::good_size;
 
 /// Buffered bytes are split into chunks of about this length. A long argument is always a single chunk.
 pub(super) const CHUNK_BYTES: usize = 128 * 1024;
@@ -71,4 +71,11 @@ impl Chain {
         self.len -= len;
         bytes
     }
+}
+
+/// The memory that an allocation of `bytes` occupies. For small allocations this is a cheaper upper bound: size classes
+/// add less than 25%.
+#[inline]
+pub(super) fn allocated(bytes: usize) -> usize {
+    if bytes <= 4096 { (bytes + bytes / 4).next_multiple_of(16) } else { good_size(bytes) }
 }

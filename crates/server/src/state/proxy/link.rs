@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use super::chain::{CHUNK_BYTES, Chain};
+use super::chain::{CHUNK_BYTES, Chain, allocated};
 use super::frame::{self, REFUSAL_MARKER, Scanner};
-use super::part::{Lane, Part, allocated};
+use super::part::{Lane, Part};
 use super::scripts::Scripts;
 use super::{PROTOCOL_VERSION, View};
 use crate::acl::DEFAULT_USER;

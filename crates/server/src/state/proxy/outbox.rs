@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use super::chain::allocated;
 use super::link::Ticket;
-use super::part::allocated;
 use crate::base::account::{Account, Charge, Ledger};
 use crate::state::ClientId;
 

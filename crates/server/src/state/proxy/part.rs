@@ -4,7 +4,7 @@ use std::io::Write;
 use std::rc::Rc;
 
 use super::blocking::Timeout;
-use super::chain::{CHUNK_BYTES, Chain};
+use super::chain::{CHUNK_BYTES, Chain, allocated};
 use crate::base::account::Charge;
 use crate::base::sha::sha1_hex;
 use crate::base::slot::Slot;
@@ -12,7 +12,6 @@ use crate::cluster::node::{Node, NodeKey};
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;
 use crate::state::context::BigArg;
-use crate::storage::alloc::good_size;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
@@ -225,11 +224,4 @@ impl Condition {
             Condition::Shard(digest) => digest.as_bytes(),
         }
     }
-}
-
-/// The memory that an allocation of `bytes` occupies. For small allocations this is a cheaper upper bound: size classes
-/// add less than 25%.
-#[inline]
-pub(super) fn allocated(bytes: usize) -> usize {
-    if bytes <= 4096 { (bytes + bytes / 4).next_multiple_of(16) } else { good_size(bytes) }
 }

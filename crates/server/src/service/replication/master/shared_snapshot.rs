@@ -21,7 +21,8 @@ use crate::replication::Replication;
 use crate::replication::compression::snapshot::SnapshotCompressor;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
-use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext, dual_channel, full_sync, older_replicas};
+use crate::service::replication::lost_data::BEGAN_EMPTY;
+use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext, dual_channel, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
 use crate::service::{PersistenceContext, aof, snapshot, workers};
@@ -237,7 +238,7 @@ fn adapt_options(server: &Server, plan: &SnapshotPlan, options: &mut RdbOptions)
         Form::Redis | Form::Redis70 => snapshot::version_aux(RdbDialect::Redis),
     };
     if plan.all_are_russet {
-        options.aux.push((full_sync::BEGAN_EMPTY, began_empty(server).into_bytes()));
+        options.aux.push((BEGAN_EMPTY, began_empty(server).into_bytes()));
     }
 }
 
