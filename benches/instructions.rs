@@ -20,7 +20,7 @@ use russet_core::resp::output::Output;
 use russet_core::resp::parser::{Parser, RequestLimits, Status};
 use russet_core::resp::reply::Reply;
 use russet_core::storage::alloc;
-use russet_node::node::{NewConnection, Node, ReadBatch};
+use russet_node::{NewConnection, Node, ReadBatch};
 use russet_server::state::ClientIndex;
 
 #[path = "../tests/support/environment.rs"]

@@ -102,7 +102,7 @@ fn structures_agree_with_their_models() {
 /// A file as our server writes it, with keys of every encoding.
 fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     let (mut node, host) = node::new(&[("rdb-dialect", dialect), ("rdbcompression", compression), ("save", "")]);
-    let connection = russet_node::node::NewConnection { is_loopback: true, ..Default::default() };
+    let connection = russet_node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
     let now =
         russet_core::base::time::Now { mono: russet_core::base::time::MonoTime(1_000_000), unix_us: node::EPOCH_US };
@@ -160,7 +160,7 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
 #[test]
 fn filters_and_sketches_are_usable_or_refused() {
     let (mut node, _host) = node::new(&[]);
-    let connection = russet_node::node::NewConnection { is_loopback: true, ..Default::default() };
+    let connection = russet_node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
     node.begin_turn(russet_core::base::time::Now {
         mono: russet_core::base::time::MonoTime(1),

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use russet_core::base::link::{LinkEnd, LinkId};
-use russet_node::node::LinkAddresses;
+use russet_node::LinkAddresses;
 use russet_server::state::Action;
 
 use crate::runner::{TestNode, run};

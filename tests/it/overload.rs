@@ -2,7 +2,7 @@
 
 use russet_core::base::rng::Rng;
 use russet_core::base::time::MonoTime;
-use russet_node::node::NewConnection;
+use russet_node::NewConnection;
 
 use crate::info;
 use crate::runner::{TestNode, encode};

@@ -4,7 +4,7 @@ use russet_core::base::account::Account;
 use russet_core::base::disk::MemoryDisk;
 use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet_core::resp::parser::split_args;
-use russet_node::node::LinkAddresses;
+use russet_node::LinkAddresses;
 use russet_server::state::proxy::route::classify;
 use russet_server::state::{Action, Handler};
 

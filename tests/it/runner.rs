@@ -29,7 +29,7 @@ use russet_core::resp::Parser;
 use russet_core::resp::Proto;
 use russet_core::resp::parser::{ArgAt, RequestLimits, Status, split_args};
 use russet_data::keyspace::DbIndex;
-use russet_node::node::{LinkAddresses, NewConnection, Node, Turn};
+use russet_node::{LinkAddresses, NewConnection, Node, Turn};
 use russet_server::dispatch::backpressure;
 use russet_server::service::replication::ReplicationContext;
 use russet_server::service::replication::master;

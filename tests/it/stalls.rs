@@ -1,6 +1,6 @@
 //! `INFO stalls`: which cause a pause of the event loop is attributed to.
 
-use russet_node::node::{Turn, TurnStep};
+use russet_node::{Turn, TurnStep};
 
 use crate::runner::TestNode;
 

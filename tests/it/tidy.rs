@@ -14,8 +14,7 @@ const LAYERS: &[&[&[&str]]] = &[
     &[&["replication", "cluster", "sentinel"]],
     &[&["keyspace"], &["persistence"]],
     &[&["acl", "pubsub", "tracking"], &["state"], &["dispatch"], &["service"]],
-    &[&["commands"], &["node"]],
-    &[&["admin"], &["http"]],
+    &[&["commands"], &["event_loop"]],
 ];
 /// The layers within `service`, lowest first.
 const SERVICE_LAYERS: &[&[&str]] = &[
@@ -37,7 +36,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["shutdown"],
 ];
 /// The crates that have a single subject, and therefore no layers.
-const FLAT_CRATES: &[&str] = &["search", "lua", "reactor", "cli"];
+const FLAT_CRATES: &[&str] = &["search", "lua", "admin", "reactor", "cli"];
 
 fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository") {
@@ -299,11 +298,16 @@ fn unsafe_code_stays_in_storage_ffi_and_sys() {
 
 #[test]
 fn only_the_reactor_reads_clocks_and_draws_entropy() {
-    let allowed =
-        |name: &str| ["src/reactor/", "src/cli/", "src/admin/", "src/http/"].iter().any(|dir| name.starts_with(dir));
+    let allowed = |name: &str| ["src/reactor/", "src/cli/", "src/admin/"].iter().any(|dir| name.starts_with(dir));
     let words =
         ["Instant::now", "SystemTime::now", "thread_rng", "getrandom", "/dev/urandom", "thread::spawn", "std::fs"];
     forbid(&words, allowed, "clocks, entropy, threads or files outside the reactor");
+}
+
+#[test]
+fn the_administration_client_does_not_depend_on_the_http_endpoint() {
+    let allowed = |name: &str| !name.starts_with("src/admin/") || name.starts_with("src/admin/http/");
+    forbid(&["crate::http", "super::http"], allowed, "imports of the HTTP endpoint");
 }
 
 #[test]

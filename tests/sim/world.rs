@@ -23,7 +23,7 @@ use russet_core::base::rng::Rng;
 use russet_core::base::time::{MonoTime, Now};
 use russet_core::config::file::{self, ConfigFiles, Role, Sources};
 use russet_core::storage::alloc;
-use russet_node::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
+use russet_node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
 use russet_protocols::cluster::Cluster;
 use russet_protocols::replication::sync_replication;
 use russet_server::dispatch::backpressure;

@@ -13,7 +13,7 @@ use russet_core::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
 use russet_core::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
 use russet_core::base::time::{MonoTime, Now};
 use russet_core::config::{Config, Directive, Origin};
-use russet_node::node::Node;
+use russet_node::Node;
 use russet_server::state::Identity;
 
 #[path = "file_trace.rs"]

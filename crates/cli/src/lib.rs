@@ -41,10 +41,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
-use russet_admin::admin;
+use russet_admin as admin;
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};
-use russet_node::{commands, node};
+use russet_node::{self as node, commands};
 use russet_reactor as reactor;
 use russet_search as search;
 use russet_server::{acl, service, state};

@@ -1,4 +1,4 @@
-//! The command handlers (`commands`), and a complete server that consumes and produces bytes (`node`).
+//! The command handlers (`commands`), and a complete server that consumes and produces bytes (`Node`).
 //!
 //! It has no sockets, files, threads or clocks; a `Host` provides them. `russet-reactor` drives a node in production,
 //! and the integration tests drive it directly, so this crate has no unit tests.
@@ -8,7 +8,9 @@
 #![warn(unreachable_pub)]
 
 pub mod commands;
-pub mod node;
+mod event_loop;
+
+pub use event_loop::{LinkAddresses, NewConnection, Node, READ_BYTES_MAX, Read, ReadBatch, Turn, TurnStep};
 
 use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};

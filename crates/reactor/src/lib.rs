@@ -41,6 +41,6 @@ pub use tls::stream::TlsStream;
 use russet_admin::http;
 use russet_core::{base, config, resp, storage};
 use russet_data::keyspace;
-use russet_node::{commands, node};
+use russet_node::{self as node, commands};
 use russet_protocols::{cluster, replication, sentinel};
 use russet_server::{acl, dispatch, service, state, time_share};

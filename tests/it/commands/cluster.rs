@@ -2,7 +2,7 @@ use std::path::Path;
 
 use russet_core::base::disk::MemoryDisk;
 use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
-use russet_node::node::LinkAddresses;
+use russet_node::LinkAddresses;
 use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
 use russet_server::state::Action;
 

@@ -21,9 +21,9 @@ use tokio_rustls::TlsAcceptor;
 use super::access::Caller;
 use super::throttle::network_of;
 use super::{Shared, lock, routes};
-use crate::admin::connection::Stream;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
+use crate::connection::Stream;
 
 pub(super) const CONNECTIONS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 32 << 10;

@@ -8,7 +8,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::admin::{self, ErrorKind};
+use crate::ErrorKind;
 
 pub(super) type Request = hyper::Request<Incoming>;
 pub(super) type Response = hyper::Response<Full<Bytes>>;
@@ -36,8 +36,8 @@ impl Refusal {
     }
 }
 
-impl From<admin::Error> for Refusal {
-    fn from(error: admin::Error) -> Refusal {
+impl From<crate::Error> for Refusal {
+    fn from(error: crate::Error) -> Refusal {
         let status = if error.kind == ErrorKind::Denied { StatusCode::FORBIDDEN } else { StatusCode::BAD_GATEWAY };
         Refusal { status, message: error.message }
     }

@@ -10,7 +10,7 @@ use super::access::{Caller, Policy};
 use super::prometheus::Snapshot;
 use super::timeline::Timeline;
 use crate::acl::{Catalog, Request, User};
-use crate::admin::address::Address;
+use crate::address::Address;
 use crate::base::time::UnixMillis;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::prometheus::attribute;
-use crate::admin::address::Address;
+use crate::address::Address;
 use crate::cluster::node::NodeFlags;
 use crate::state::Server;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::Semaphore;
 
-use crate::admin::{Error, ErrorKind, Fault, Result};
 use crate::state::memory::CONSOLE_BYTES;
+use crate::{Error, ErrorKind, Fault, Result};
 
 const USER_BYTES_MAX: usize = 48 << 20;
 const TOTAL_BYTES_MAX: usize = 96 << 20;

@@ -10,14 +10,14 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 
-use crate::admin::address::Address;
-use crate::admin::client::Connector;
-use crate::admin::connection::{Connection, Stream};
-use crate::admin::{Error, ErrorKind, Fault, Result};
+use crate::address::Address;
 use crate::base::disk::reason;
+use crate::client::Connector;
+use crate::connection::{Connection, Stream};
 use crate::http::access::Caller;
 use crate::http::state::State;
 use crate::http::{PendingClient, Shared, lock};
+use crate::{Error, ErrorKind, Fault, Result};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const REPLY_BYTES_MAX: usize = 8 << 20;

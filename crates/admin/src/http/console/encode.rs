@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer};
 
 use super::budget::Charge;
-use crate::admin::Result;
-use crate::admin::connection::Frame;
+use crate::Result;
+use crate::connection::Frame;
 
 /// The maximum size of an encoded reply. In JSON, a control byte expands to six bytes.
 const ENCODED_BYTES_MAX: usize = 12 << 20;

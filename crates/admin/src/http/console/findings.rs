@@ -3,12 +3,10 @@
 use super::sessions::Session;
 use super::survey;
 use crate::acl::User;
-use crate::admin::check::{
-    Finding, Permissions, check_permitted, check_sentinel, check_server, may_read_restore_marker,
-};
-use crate::admin::settings::missing_rules;
+use crate::check::{Finding, Permissions, check_permitted, check_sentinel, check_server, may_read_restore_marker};
 use crate::http::message::Result;
 use crate::http::state::State;
+use crate::settings::missing_rules;
 
 pub(super) async fn findings(state: &State, session: &Session, user: &User) -> Result<Vec<Finding>> {
     let client = &session.client;

@@ -25,12 +25,12 @@ use super::message::{Refusal, Request, Response, Result, authorization, header, 
 use super::state::{Permission, State};
 use super::{Shared, lock};
 use crate::acl::{DEFAULT_USER, User};
-use crate::admin::client::Connector;
-use crate::admin::status::Status;
-use crate::admin::survey::Survey;
-use crate::admin::{Error, ErrorKind};
 use crate::base::log;
 use crate::base::quote::quoted;
+use crate::client::Connector;
+use crate::status::Status;
+use crate::survey::Survey;
+use crate::{Error, ErrorKind};
 pub(super) use assets::asset;
 use dialer::Dialer;
 pub(super) use dialer::links_max;

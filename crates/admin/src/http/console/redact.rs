@@ -3,7 +3,7 @@
 
 use super::words::Words;
 use crate::acl::{Access, User};
-use crate::admin::connection::{Frame, FrameExt};
+use crate::connection::{Frame, FrameExt};
 use crate::http::prometheus::attribute;
 use crate::resp::parser::split_args;
 

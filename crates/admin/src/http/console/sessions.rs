@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use super::budget::Budget;
 use super::dialer::Dialer;
 use crate::acl::User;
-use crate::admin::client::Client;
+use crate::client::Client;
 use crate::http::access::Caller;
 use crate::http::message::{Refusal, Result};
 use crate::http::state::State;
