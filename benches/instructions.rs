@@ -15,10 +15,8 @@ use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use russet_core::resp::Proto;
 use russet_core::resp::output::Output;
-use russet_core::resp::parser::{Parser, RequestLimits, Status};
-use russet_core::resp::reply::Reply;
+use russet_core::resp::{Parser, Proto, Reply, RequestLimits, Status};
 use russet_core::storage::alloc;
 use russet_node::{NewConnection, Node, ReadBatch};
 use russet_server::state::ClientIndex;

@@ -5,13 +5,11 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use russet_core::base::hash::HashSeed;
-use russet_core::base::rng::Rng;
+use russet_core::base::{HashSeed, Rng};
 use russet_core::storage::alloc::thread_balance;
-use russet_core::storage::dict::Dict;
 use russet_core::storage::table::Table;
 use russet_core::storage::zset::Zset;
-use russet_core::storage::{Encoding, NewValue, Type};
+use russet_core::storage::{Dict, Encoding, NewValue, Type};
 
 /// Prints nanoseconds per operation of `count` operations.
 fn time(what: &str, count: usize, mut run: impl FnMut()) {

@@ -3,14 +3,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet_core::base::link::{LinkEnd, LinkId};
-use russet_core::base::slot::Slot;
-use russet_core::base::time::{MonoTime, Now};
+use russet_core::base::{LinkEnd, LinkId, MonoTime, Now, Slot};
 use russet_core::config::Config;
-use russet_protocols::cluster::node::{NodeFlags, NodeId};
-use russet_protocols::cluster::slots::SlotSet;
 use russet_protocols::cluster::wire::{self, Body, Extension, GossipEntry, Header, Kind, MessageFlags, Packet, Status};
-use russet_protocols::cluster::{Cluster, Failover, Output, Settings};
+use russet_protocols::cluster::{Cluster, Failover, NodeFlags, NodeId, Output, Settings, SlotSet};
 
 use super::Choices;
 

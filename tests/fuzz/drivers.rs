@@ -14,35 +14,25 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use russet_core::base::glob::{self, Case};
-use russet_core::base::hash::{HashSeed, KeyHasher, KeyOrder};
-use russet_core::base::posix_regex::PosixRegex;
-use russet_core::base::rng::Rng;
-use russet_core::base::slot::Slot;
-use russet_core::base::texts::Texts;
-use russet_core::base::time::UnixMillis;
+use russet_core::base::{HashSeed, KeyHasher, KeyOrder, PosixRegex, Rng, Slot, Texts, UnixMillis};
 use russet_core::config::Config;
-use russet_core::resp::parser::{RequestLimits, Status};
-use russet_core::resp::{Parser, Proto};
-use russet_core::storage::array::{Array, INDEX_MAX, SliceLimits};
-use russet_core::storage::dict::Dict;
-use russet_core::storage::expiry::ExpiryIndex;
+use russet_core::resp::{Parser, Proto, RequestLimits, Status};
 use russet_core::storage::listpack::{self, Element};
-use russet_core::storage::mover::Mover;
 use russet_core::storage::packed::{self, Item};
-use russet_core::storage::quicklist::{NodeLimits, Quicklist};
 use russet_core::storage::stream::{
     ConsumerGroup, Deletion, NodeLimits as StreamLimits, References, Stream, StreamId, Threshold, Trim,
 };
 use russet_core::storage::table::Table;
 use russet_core::storage::vectors::{Quantization, Shape, VectorSet};
 use russet_core::storage::zset::Zset;
-use russet_core::storage::{ByteRegion, Encoding, EntryRef, NewValue, Type, Value, alloc, intset};
-use russet_data::persistence::aof::manifest::Manifest;
-use russet_data::persistence::aof::reader::{CommandReader, Source, Stop};
-use russet_data::persistence::rdb::build::{BuildLimits, Head};
-use russet_data::persistence::rdb::load::{Item as RdbItem, LoadOptions, RdbLoader};
-use russet_data::persistence::rdb::reader::Reader;
-use russet_data::persistence::rdb::{decode, encode};
+use russet_core::storage::{
+    Array, ByteRegion, Dict, Encoding, EntryRef, ExpiryIndex, INDEX_MAX, Mover, NewValue, NodeLimits, Quicklist,
+    SliceLimits, Type, Value, alloc, intset,
+};
+use russet_data::persistence::aof::{CommandReader, Manifest, Source, Stop};
+use russet_data::persistence::rdb::{
+    BuildLimits, Head, Item as RdbItem, LoadOptions, RdbLoader, Reader, decode, encode,
+};
 use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 use russet_server::acl::{self, Acl, NewChannels};
 use russet_server::state::{CommandTable, permission};
@@ -309,11 +299,11 @@ pub fn quicklist(data: &[u8]) {
     }
 }
 
-fn entry_text(entry: russet_core::storage::quicklist::Entry<'_>, scratch: &mut Vec<u8>) -> Vec<u8> {
+fn entry_text(entry: russet_core::storage::Entry<'_>, scratch: &mut Vec<u8>) -> Vec<u8> {
     scratch.clear();
     match entry {
-        russet_core::storage::quicklist::Entry::Packed(element) => element.write_to(scratch),
-        russet_core::storage::quicklist::Entry::Plain(bytes) => scratch.extend_from_slice(bytes),
+        russet_core::storage::Entry::Packed(element) => element.write_to(scratch),
+        russet_core::storage::Entry::Plain(bytes) => scratch.extend_from_slice(bytes),
     }
     scratch.clone()
 }
@@ -626,7 +616,7 @@ pub fn vectors(data: &[u8]) {
 /// An expression of VSIM FILTER, asked of JSON: both may be anything.
 pub fn vector_filter(data: &[u8]) {
     let (text, json) = data.split_at(data.iter().position(|&byte| byte == 0).unwrap_or(data.len() / 2));
-    if let Ok(filter) = russet_core::types::filter::Filter::parse(text) {
+    if let Ok(filter) = russet_core::types::Filter::parse(text) {
         filter.accepts(json.strip_prefix(b"\0").unwrap_or(json));
     }
 }

@@ -1,8 +1,8 @@
 //! The replica's side of the replication handshake, and the stream after it, on arbitrary bytes from a master.
 
-use russet_core::base::commit::ReplOffset;
+use russet_core::base::ReplOffset;
 
-use russet_core::base::time::MonoTime;
+use russet_core::base::MonoTime;
 use russet_protocols::replication::master_link::{Greeting, Master, Phase, Step};
 
 const NOW: MonoTime = MonoTime(1_000_000);

@@ -1,10 +1,9 @@
 //! JSON: the text parser, the decoders of payloads, and paths.
 
-use russet_core::base::hash::HashSeed;
+use russet_core::base::HashSeed;
 use russet_core::config::Config;
 use russet_core::types::json::{self, Budget, Condition, Document, Path, Write};
-use russet_data::persistence::rdb::build::{BuildLimits, Head};
-use russet_data::persistence::rdb::decode;
+use russet_data::persistence::rdb::{BuildLimits, Head, decode};
 
 /// The RDB id of `ReJSON-RL` in version 0.
 const ID: u64 = 0x45e2_5238_df91_2c00;

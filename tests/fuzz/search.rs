@@ -1,19 +1,14 @@
 //! Search: the parsers of definitions and requests, and the decoders of RDB records and of the results of other shards.
 
-use russet_core::base::hash::HashSeed;
-use russet_core::base::time::UnixMillis;
+use russet_core::base::{HashSeed, UnixMillis};
 use russet_core::resp::{Output, Proto, Reply};
 use russet_data::persistence::convert;
-use russet_data::persistence::rdb::load::{Item, RdbLoader};
-use russet_data::persistence::rdb::reader::Reader;
+use russet_data::persistence::rdb::{Item, RdbLoader, Reader};
 use russet_search::catalog::{Catalog, Change};
 use russet_search::evaluation::{Plan, ShardResult};
 use russet_search::explain::explain;
-use russet_search::index::Index;
-use russet_search::plan::{Kind, Partial};
 use russet_search::schema::Definition;
-use russet_search::vocabulary::{Dump, WordChange};
-use russet_search::{Budget, Progress, Scope, Shards};
+use russet_search::{Budget, Dump, Index, Kind, Partial, Progress, Scope, Shards, WordChange};
 
 const SCHEMA: &[u8] =
     b"idx\nSCHEMA\nt\nTEXT\nSORTABLE\nc\nTAG\nINDEXMISSING\nn\nNUMERIC\ng\nGEO\nv\nVECTOR\nFLAT\n6\nTYPE\nFLOAT32\nDIM\n1\nDISTANCE_METRIC\nL2";

@@ -1,16 +1,12 @@
 //! Filters and sketches: their decoders, and the array that holds their data.
 
-use russet_core::base::hash::HashSeed;
+use russet_core::base::HashSeed;
 use russet_core::config::Config;
-use russet_core::storage::paged::{EXTENT_BYTES, PagedBytes};
+use russet_core::storage::{EXTENT_BYTES, PagedBytes};
 use russet_core::types::sketch::bloom::Bloom;
-use russet_core::types::sketch::count_min::CountMin;
 use russet_core::types::sketch::cuckoo::{Compaction, Cuckoo};
-use russet_core::types::sketch::tdigest::TDigest;
-use russet_core::types::sketch::topk::TopK;
-use russet_core::types::sketch::{self, Budget, Layered};
-use russet_data::persistence::rdb::build::{BuildLimits, Head};
-use russet_data::persistence::rdb::{decode, encode};
+use russet_core::types::sketch::{self, Budget, CountMin, Layered, TDigest, TopK};
+use russet_data::persistence::rdb::{BuildLimits, Head, decode, encode};
 
 /// The RDB ids of the five types, at their current encoding versions.
 pub const IDS: [u64; 5] =

@@ -1,11 +1,9 @@
 //! Time series and suggestions: their decoders, and the arguments of the time series commands.
 
-use russet_core::base::hash::HashSeed;
+use russet_core::base::HashSeed;
 use russet_core::config::Config;
-use russet_core::types::suggestions::Suggestions;
-use russet_core::types::timeseries::read_series;
-use russet_data::persistence::rdb::build::{BuildLimits, Head};
-use russet_data::persistence::rdb::{decode, encode};
+use russet_core::types::{Suggestions, read_series};
+use russet_data::persistence::rdb::{BuildLimits, Head, decode, encode};
 use russet_timeseries::arguments::{self, Output};
 use russet_timeseries::{DuplicatePolicy, Encoding, Merge, Options, Query, Range, Rule, Sample, Series};
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use russet_core::base::Rng;
 use russet_core::base::disk::{MemoryDisk, read_all};
-use russet_core::base::rng::Rng;
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 use russet_node::commands::FAMILIES;
 use russet_server::dispatch::memory;
 use russet_server::state::CommandTable;

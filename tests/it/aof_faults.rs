@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use russet_core::base::Rng;
 use russet_core::base::disk::{MemoryDisk, read_all};
-use russet_core::base::rng::Rng;
 use russet_core::config::AppendFsync;
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 use russet_data::persistence::aof::AofState;
 
 use crate::environment;

@@ -1,7 +1,6 @@
 //! Unread replies and messages in a full cache: which clients are paused or closed, and which must not be.
 
-use russet_core::base::account::Account;
-use russet_core::base::rng::Rng;
+use russet_core::base::{Account, Rng};
 use russet_core::storage::alloc;
 use russet_server::dispatch::backpressure::defers_send;
 use russet_server::dispatch::memory::{Room, make_room};

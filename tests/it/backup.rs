@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use russet_core::base::disk::{MemoryDisk, read_all};
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 
 use crate::runner::{TestNode, check, encode, run};
 

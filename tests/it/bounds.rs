@@ -1,7 +1,7 @@
 //! Scripts that exceed a resource limit, or loop forever inside one function. Each must fail with an error, in bounded
 //! memory, without affecting the next script.
 
-use russet_core::base::texts::Texts;
+use russet_core::base::Texts;
 use russet_core::resp::Proto;
 use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 

@@ -1,6 +1,6 @@
 //! `value-compression` at its real thresholds. Every transcript also runs with lowered ones (`runner.rs`).
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 use russet_core::storage::alloc;
 
 use crate::info;
@@ -297,7 +297,7 @@ fn content(kind: usize) -> String {
 fn change_content(node: &mut TestNode, kind: usize, repetitions: usize) {
     let content = content(kind);
     let codec = node.node.server.keyspace.compression.codec().unwrap();
-    let prefix = russet_core::types::compression::prefix_hash(b"key:0");
+    let prefix = russet_core::types::prefix_hash(b"key:0");
     for number in 0..1000 {
         codec.compress(prefix, format!("{content}{number:04}").as_bytes(), None);
         codec.train();

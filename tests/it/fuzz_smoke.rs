@@ -8,7 +8,7 @@ use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 use russet_core::types::sketch::{self, Layered};
 
 use crate::commands::redis_8_12_valkey_9_2;
@@ -104,8 +104,7 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     let (mut node, host) = node::new(&[("rdb-dialect", dialect), ("rdbcompression", compression), ("save", "")]);
     let connection = russet_node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
-    let now =
-        russet_core::base::time::Now { mono: russet_core::base::time::MonoTime(1_000_000), unix_us: node::EPOCH_US };
+    let now = russet_core::base::Now { mono: russet_core::base::MonoTime(1_000_000), unix_us: node::EPOCH_US };
     let many = |command: &str, count: usize, element: fn(usize) -> String| {
         (0..count).map(|n| format!("{command} {}\r\n", element(n))).collect::<String>()
     };
@@ -162,10 +161,7 @@ fn filters_and_sketches_are_usable_or_refused() {
     let (mut node, _host) = node::new(&[]);
     let connection = russet_node::NewConnection { is_loopback: true, ..Default::default() };
     let (_, index) = node.accept(connection).expect("room for a client");
-    node.begin_turn(russet_core::base::time::Now {
-        mono: russet_core::base::time::MonoTime(1),
-        unix_us: node::EPOCH_US,
-    });
+    node.begin_turn(russet_core::base::Now { mono: russet_core::base::MonoTime(1), unix_us: node::EPOCH_US });
     node.receive(
         index,
         b"BF.INSERT 0 CAPACITY 2 ITEMS a b c\r\nCF.INSERT 1 CAPACITY 4 ITEMS a b c d e f\r\n\

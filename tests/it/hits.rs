@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use russet_core::resp::Proto;
-use russet_core::resp::parser::split_args;
+use russet_core::resp::{Proto, split_args};
 use russet_core::spec::Group;
 use russet_node::commands::FAMILIES;
 use russet_server::state::CommandTable;

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::base::rng::Rng;
-use russet_core::storage::EntryRef;
-use russet_core::storage::mover::Mover;
-use russet_data::keyspace::evict::{EvictionPolicy, VictimOrder};
-use russet_data::keyspace::{DbIndex, SnapshotPiece, SnapshotStep};
+use russet_core::base::Rng;
+use russet_core::storage::{EntryRef, Mover};
+use russet_data::keyspace::{DbIndex, EvictionPolicy, SnapshotPiece, SnapshotStep, VictimOrder};
 use russet_data::persistence::rdb::encode;
 
 use crate::runner::{TestNode, encode as request, run};

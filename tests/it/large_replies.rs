@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
+use russet_core::base::Rng;
 use russet_core::base::crc::crc64;
-use russet_core::base::rng::Rng;
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 use russet_core::storage::alloc::thread_balance;
 use russet_core::storage::{NewValue, Type};
 use russet_data::keyspace::{DbIndex, KeepTtl};

@@ -1,7 +1,7 @@
 //! The memory of large values: in files, during a save, in replies, and in compact encodings.
 
+use russet_core::base::Rng;
 use russet_core::base::disk::MemoryDisk;
-use russet_core::base::rng::Rng;
 use russet_core::storage::alloc;
 
 use crate::runner::{TestNode, encode, run};

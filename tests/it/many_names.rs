@@ -1,7 +1,7 @@
 //! A request with many fields or members takes one pass over a compact value. Its result equals that of one request per
 //! name, in every encoding.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::client::{Conn, Reply};
 use crate::server::Server;

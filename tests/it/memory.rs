@@ -1,6 +1,6 @@
 //! Working memory and the process's limit, on a node whose disk and resident memory the test controls.
 
-use russet_core::base::account::Account;
+use russet_core::base::Account;
 use russet_core::storage::alloc;
 
 use crate::info;

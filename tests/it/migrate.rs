@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet_core::base::link::{LinkEnd, LinkId};
+use russet_core::base::{LinkEnd, LinkId};
 use russet_node::LinkAddresses;
 use russet_server::state::Action;
 

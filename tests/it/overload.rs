@@ -1,7 +1,6 @@
 //! Overload control, user limits and departed clients, on a virtual clock.
 
-use russet_core::base::rng::Rng;
-use russet_core::base::time::MonoTime;
+use russet_core::base::{MonoTime, Rng};
 use russet_node::NewConnection;
 
 use crate::info;
@@ -430,6 +429,6 @@ fn a_queued_read_is_not_data_while_it_executes() {
     drain(&mut node);
     assert_eq!(node.read("writer").as_deref(), Some("OK"));
     node.advance_ms(1000);
-    let input_bytes = node.node.server.memory_usage().bytes_of(russet_core::base::account::Account::ClientInput);
+    let input_bytes = node.node.server.memory_usage().bytes_of(russet_core::base::Account::ClientInput);
     assert!(input_bytes < rest.len(), "{input_bytes}");
 }

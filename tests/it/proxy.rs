@@ -1,9 +1,8 @@
 //! The proxy port on three masters in one process. Transcripts also run here, as far as they apply.
 
-use russet_core::base::account::Account;
 use russet_core::base::disk::MemoryDisk;
-use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
-use russet_core::resp::parser::split_args;
+use russet_core::base::{Account, LinkEnd, LinkId, LinkOwner};
+use russet_core::resp::split_args;
 use russet_node::LinkAddresses;
 use russet_server::state::proxy::route::classify;
 use russet_server::state::{Action, Handler};

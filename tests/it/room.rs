@@ -1,7 +1,7 @@
 //! Memory is taken only when there is room for it: writers, uploads and a replica's stream wait, and the growth of a
 //! client's state is refused.
 
-use russet_core::base::account::Account;
+use russet_core::base::Account;
 use russet_core::storage::alloc;
 
 use crate::runner::{TestNode, encode};

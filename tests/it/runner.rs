@@ -23,16 +23,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use russet_core::base::disk::{MemoryDisk, read_all};
-use russet_core::base::link::LinkEnd;
-use russet_core::base::time::{MonoTime, Now};
-use russet_core::resp::Parser;
-use russet_core::resp::Proto;
-use russet_core::resp::parser::{ArgAt, RequestLimits, Status, split_args};
+use russet_core::base::{LinkEnd, MonoTime, Now};
+use russet_core::resp::{ArgAt, Parser, Proto, RequestLimits, Status, split_args};
 use russet_data::keyspace::DbIndex;
 use russet_node::{LinkAddresses, NewConnection, Node, Turn};
 use russet_server::dispatch::backpressure;
-use russet_server::service::replication::ReplicationContext;
-use russet_server::service::replication::master;
+use russet_server::service::replication::{ReplicationContext, master};
 use russet_server::state::{Action, ClientId, ClientIndex};
 
 use crate::environment;

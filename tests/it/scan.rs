@@ -4,9 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use russet_core::base::hash::HashSeed;
-use russet_core::base::rng::Rng;
-use russet_core::storage::dict::Dict;
+use russet_core::base::{HashSeed, Rng};
+use russet_core::storage::Dict;
 use russet_core::storage::zset::Zset;
 
 use crate::client::{Conn, Reply};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use russet_core::base::disk::{Disk, MemoryDisk, read_all};
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 
 use crate::info;
 use crate::runner::{TestNode, encode, run};

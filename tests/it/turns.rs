@@ -6,8 +6,7 @@ use crate::info;
 use crate::runner::{TestNode, encode};
 
 fn requests(lines: &[&str]) -> Vec<u8> {
-    let split =
-        |line: &&str| russet_core::resp::parser::split_args(line.as_bytes()).expect("a request that can be split");
+    let split = |line: &&str| russet_core::resp::split_args(line.as_bytes()).expect("a request that can be split");
     lines.iter().map(split).flat_map(|argv| encode(&argv)).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use russet_core::base::disk::MemoryDisk;
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 use russet_server::state::Handler;
 
 use crate::runner::{TestNode, encode, run};
@@ -361,7 +361,7 @@ fn every_keyless_command_is_classified_by_whether_it_reveals_data() {
         let sub = argv.get(1).and_then(|word| table.lookup_sub(id, word));
         known.insert(sub.unwrap_or(id));
     }
-    let is_container = |entry: &russet_server::state::table::CommandEntry| {
+    let is_container = |entry: &russet_server::state::CommandEntry| {
         matches!(entry.command.handler, Handler::Container(_)) && !entry.subcommands.is_empty()
     };
     let unknown: Vec<&str> = table

@@ -1,6 +1,6 @@
 //! Every command that blocks on a key, against every way in which its key can leave the node.
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 use russet_core::spec::Flags;
 
 use crate::proxy::{call, cluster_of_seed, read, send};

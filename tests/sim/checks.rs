@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use crate::{ask, exchange};
-use russet_core::base::commit::ReplOffset;
+use russet_core::base::ReplOffset;
 
 /// A node's process, its number of links to masters and whether the last is up; its replication ID; and its offset.
 type Seen = ((String, u64, bool), String, u64);

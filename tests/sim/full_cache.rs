@@ -1,8 +1,7 @@
 //! Three masters and three replicas at `maxmemory` with values of 10 KB, under writes, while the seed chooses routine
 //! operations. No write is refused, and nothing is evicted beyond what the writes displace.
 
-use russet_core::base::account::Account;
-use russet_core::base::slot::Slot;
+use russet_core::base::{Account, Slot};
 use russet_data::keyspace::DbIndex;
 
 use crate::episodes::{is_in_sync, is_master, remove_data_files};

@@ -1,6 +1,6 @@
 //! Graceful failovers that start at the same moment in several shards.
 
-use russet_core::base::slot::SLOTS;
+use russet_core::base::SLOTS;
 
 use crate::scene::serves;
 use crate::world::{PORT, World};

@@ -4,8 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use russet_core::base::log::Level;
-use russet_core::base::log_limit::{CallSite, LogLimiter};
-use russet_core::base::time::MonoTime;
+use russet_core::base::{CallSite, LogLimiter, MonoTime};
 
 const WINDOW_US: u64 = 10_000_000;
 /// A retry that is logged once a second, as by Redis, stays below this, even for a few peers.

@@ -51,8 +51,8 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use russet_core::base::slot::Slot;
-use russet_protocols::cluster::node::NodeFlags;
+use russet_core::base::Slot;
+use russet_protocols::cluster::NodeFlags;
 
 use world::{PORT, World};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::episodes::{is_in_sync, is_master};
 use crate::slots::begin_move;

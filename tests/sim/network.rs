@@ -7,8 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use russet_core::base::link::LinkId;
-use russet_core::base::rng::Rng;
+use russet_core::base::{LinkId, Rng};
 use russet_server::state::ClientId;
 
 /// The owner of one end of a connection.

@@ -1,7 +1,7 @@
 //! Pinned databases, and databases that are exempt from eviction. Database 1 has slot 10125, which belongs to node 1
 //! and its replica, node 4. The names `a` and `b` hash to the other two shards.
 
-use russet_server::state::slot_migration::MoveState;
+use russet_server::state::MoveState;
 
 use super::slots::{begin_move, id_of, last_end, masters};
 use super::world::World;

@@ -1,7 +1,6 @@
 //! The proxy port through failovers and migrations. `sync::episodes` checks it under random faults.
 
-use russet_core::base::account::Account;
-use russet_core::base::slot::Slot;
+use russet_core::base::{Account, Slot};
 
 use crate::world::{PORT, PROXY_PORT, World};
 use crate::{CONFIG, ask, is_whole, make_cluster, request};

@@ -1,7 +1,7 @@
 //! CACHE.PURGE in a cluster: after its reply no shard has a key or lease with the prefix, while slots move and masters
 //! fail.
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 
 use crate::world::{PORT, World};
 use crate::{CONFIG, ask, describe, each_of_seeds, exchange, is_whole, make_cluster, request, run_closely_until};

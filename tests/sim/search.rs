@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use russet_core::base::Slot;
 use russet_core::base::disk::MemoryDisk;
-use russet_core::base::slot::Slot;
 use russet_core::config::file::Role;
 use russet_data::keyspace::indexes::Origin;
 

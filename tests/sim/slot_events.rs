@@ -1,7 +1,7 @@
 //! Keyspace events, client tracking and WATCH when the keys of a slot leave or arrive. The key `b` is in slot 3300 of
 //! node 0. Nodes 3 and 4 replicate nodes 0 and 1.
 
-use russet_server::state::slot_migration::MoveState;
+use russet_server::state::MoveState;
 
 use crate::slots::{begin_move, id_of, last_end};
 use crate::world::World;

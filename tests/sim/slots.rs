@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use russet_server::state::slot_migration::MoveState;
+use russet_server::state::MoveState;
 
 use super::world::World;
 use super::{

@@ -18,9 +18,7 @@ use std::sync::Once;
 use std::sync::atomic::Ordering;
 
 use russet_core::base::disk::{self, MemoryDisk};
-use russet_core::base::link::{LinkEnd, LinkId};
-use russet_core::base::rng::Rng;
-use russet_core::base::time::{MonoTime, Now};
+use russet_core::base::{LinkEnd, LinkId, MonoTime, Now, Rng};
 use russet_core::config::file::{self, ConfigFiles, Role, Sources};
 use russet_core::storage::alloc;
 use russet_node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
@@ -160,7 +158,7 @@ fn listen_to_logs() {
             }
         };
         russet_core::base::log::set_sink(Box::new(sink));
-        russet_core::base::log_limit::set_log_filter(|site, level, text| {
+        russet_core::base::set_log_filter(|site, level, text| {
             let (node, us) = SPEAKER.get();
             uncounted(|| crate::log_rate::admit(node, us, site, level, text))
         });
@@ -339,7 +337,7 @@ impl World {
     }
 
     /// The data and the accounts of a running node.
-    pub fn memory_usage(&mut self, index: usize) -> Option<russet_server::state::memory::Usage> {
+    pub fn memory_usage(&mut self, index: usize) -> Option<russet_server::state::Usage> {
         self.counted_for(index, |node| node.server.memory_usage())
     }
 
@@ -778,7 +776,7 @@ impl World {
         node.begin_turn(now);
         let was_frozen = machine.suspended_at_us.take().is_some_and(|at_us| self.now_us >= at_us + FREEZE_US);
         if was_frozen && node.server.config.proxy_port != 0 {
-            russet_server::state::proxy::freeze::handle_freeze(&mut node.server.proxy);
+            russet_server::state::proxy::handle_freeze(&mut node.server.proxy);
         }
         if let Some(input) = input {
             // The call frees the closure, which the node has not allocated.

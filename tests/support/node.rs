@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use russet_core::base::disk::{self, Disk, MemoryDisk};
-use russet_core::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
 use russet_core::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
-use russet_core::base::time::{MonoTime, Now};
+use russet_core::base::{Host, MonoTime, Now, ProcessFacts, ProgramEnd, Slack};
 use russet_core::config::{Config, Directive, Origin};
 use russet_node::Node;
 use russet_server::state::Identity;

@@ -4,11 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use redis::{Commands, Connection};
-use russet_core::base::hash::HashSeed;
-use russet_core::base::time::UnixMillis;
+use russet_core::base::{HashSeed, UnixMillis};
 use russet_data::persistence::convert::load_options;
-use russet_data::persistence::rdb::load::RdbLoader;
-use russet_data::persistence::rdb::reader::Reader;
+use russet_data::persistence::rdb::{RdbLoader, Reader};
 
 use crate::server::Server;
 use crate::six::RUSSET;

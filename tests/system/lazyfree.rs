@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::thread;
 
 use russet_core::storage::alloc;
-use russet_data::keyspace::lazyfree::Waste;
+use russet_data::keyspace::Waste;
 
 use crate::environment;
 

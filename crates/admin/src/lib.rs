@@ -13,28 +13,40 @@
 #![warn(unreachable_pub)]
 
 pub mod address;
-pub mod capacity;
+mod capacity;
 pub mod check;
-pub mod client;
-pub mod connection;
+mod client;
+mod connection;
 mod error;
-pub mod group;
+mod group;
 pub mod hidden_keys;
 pub mod http;
-pub mod migration;
+mod migration;
 pub mod peer_access;
-pub mod placement;
-pub mod proxy_port;
-pub mod running_copy;
-pub mod settings;
+mod placement;
+mod proxy_port;
+mod running_copy;
+mod settings;
 pub mod status;
-pub mod successor;
-pub mod survey;
-pub mod survival;
+mod successor;
+mod survey;
+mod survival;
 pub mod topology;
 mod users;
 
+pub use capacity::{Capacity, size_class};
+pub use client::{Client, Connector, Fields};
+pub use connection::{Connection, Frame, FrameExt, Stream};
 pub use error::{Error, ErrorKind, Fault, Result, TlsFault};
+pub use group::{Clients, CurrentMaster, listed_replicas};
+pub use migration::{Dialect, Migration};
+pub use placement::{Balance, Domain, Layout, Move, Repair, Server, Shard};
+pub use proxy_port::{is_proxy_port, ordinary_port};
+pub use running_copy::announce_copy;
+pub use settings::{ReplicaKind, RequiredReplicas, Settings, invalid_rule, missing_rules};
+pub use successor::{ElectionRisk, Successor, unsynced_warning};
+pub use survey::{Node, Survey};
+pub use survival::{Survival, Verdict};
 
 use russet_core::{base, config, resp, spec};
 use russet_node::commands;

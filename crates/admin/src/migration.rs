@@ -6,7 +6,7 @@ use super::Result;
 use super::address::Address;
 use super::client::{Client, Fields};
 use super::connection::FrameExt;
-use crate::base::slot::Slot;
+use crate::base::Slot;
 
 /// The variant of the migration commands: Redis's or Valkey's. Russet implements both.
 #[derive(Clone, Copy, PartialEq, Eq)]

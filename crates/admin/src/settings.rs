@@ -7,7 +7,7 @@ use super::client::{Client, Fields};
 use super::connection::FrameExt;
 use super::survey::Node;
 use super::users::{find_user, missing_rules_in, parse_users, with_rules};
-use crate::acl::{Access, Catalog, NewChannels, Request, User};
+use crate::acl::{Access, Catalog, NewChannels, Request, User, role_text};
 use crate::commands::FAMILIES;
 use crate::state::{CommandTable, permission};
 
@@ -144,7 +144,7 @@ impl<'a> Settings<'a> {
         let user = self.user(name).unwrap_or_else(|| User::new(name.as_bytes(), &CATALOG, NewChannels::None));
         let user = with_rules(&CATALOG, User { name: Vec::new(), ..user }, rules);
         // A role cannot have roles.
-        let text = if name.starts_with("role ") { crate::acl::roles::role_text(&user) } else { user.text() };
+        let text = if name.starts_with("role ") { role_text(&user) } else { user.text() };
         self.users.0.insert(name.to_owned(), String::from_utf8_lossy(text.trim_ascii_start()).into_owned());
     }
 }

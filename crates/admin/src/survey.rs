@@ -11,8 +11,8 @@ use super::connection::FrameExt;
 use super::migration::{Dialect, Migration};
 use super::topology::{Member, View, all_slots};
 use super::{Error, ErrorKind, Fault, Result, bail};
-use crate::base::slot::Slot;
-use crate::cluster::slots::SlotSet;
+use crate::base::Slot;
+use crate::cluster::SlotSet;
 
 pub struct Survey {
     /// All nodes of the cluster, sorted by address.

@@ -5,8 +5,8 @@ use super::address::Address;
 use super::client::Client;
 use super::connection::FrameExt;
 use super::{Result, bail};
-use crate::base::slot::Slot;
-use crate::cluster::slots::SlotSet;
+use crate::base::Slot;
+use crate::cluster::SlotSet;
 
 const MEMBERS_MAX: usize = 4096;
 

@@ -2,7 +2,7 @@
 
 use super::client::Fields;
 use super::connection::{Frame, FrameExt};
-use crate::acl::{Catalog, NewChannels, User, rules};
+use crate::acl::{Catalog, NewChannels, User, resolve_roles, rules};
 
 /// The rules of each user, and under the key `role NAME` those of each role.
 pub(super) fn parse_users(reply: &Frame) -> Fields {
@@ -24,7 +24,7 @@ pub(super) fn find_user(catalog: &Catalog, users: &Fields, name: &str) -> Option
     let words: Vec<&[u8]> = users.0.get(name)?.split(' ').map(str::as_bytes).collect();
     let mut user = with_rules(catalog, User::new(name.as_bytes(), catalog, NewChannels::None), &words);
     // An unknown role allows nothing. The server reports it when the rule is applied.
-    let _ = crate::acl::roles::resolve_roles(&mut user, |role| {
+    let _ = resolve_roles(&mut user, |role| {
         Some(User { name: role.to_vec(), ..find_user(catalog, users, &format!("role {}", role.escape_ascii()))? })
     });
     Some(user)

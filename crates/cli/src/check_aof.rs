@@ -6,13 +6,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::base::text::without_mark;
-use crate::persistence::aof::check::{Check, Console, Mode};
+use crate::persistence::aof::{Check, Console, Mode};
 use crate::persistence::convert;
 
-use crate::reactor::clock::Clock;
-use crate::reactor::disk::RealDisk;
+use crate::reactor::{Clock, RealDisk};
 
 struct Terminal;
 

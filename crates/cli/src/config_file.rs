@@ -15,8 +15,8 @@ use crate::admin::{Result, bail};
 use crate::config::Directive;
 use crate::config::file::{self, ConfigFiles, Loaded, Role, Sources};
 use crate::config::words::{quote_if_needed, split_words};
-use crate::reactor::config_sources::{RealFiles, is_dir_entered};
 use crate::reactor::start::PRODUCT;
+use crate::reactor::{RealFiles, is_dir_entered};
 
 /// Loads a file and then the lines in `options`. The paths of the ACL file and of TLS files become absolute.
 pub(super) fn load(path: Option<&Path>, options: &[u8], role: Role) -> Result<Loaded> {

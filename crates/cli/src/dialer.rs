@@ -17,9 +17,7 @@ use super::password_file::PasswordFile;
 use super::tls::TlsClient;
 use super::{config_file, secrets};
 use crate::admin::address::Address;
-use crate::admin::client::Connector;
-use crate::admin::connection::{Connection, Stream};
-use crate::admin::{Error, ErrorKind, Fault, Result, TlsFault, bail};
+use crate::admin::{Connection, Connector, Error, ErrorKind, Fault, Result, Stream, TlsFault, bail};
 use crate::base::disk::reason;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
@@ -230,7 +228,7 @@ impl Dialer {
     pub(super) async fn has_legacy_certificate(&self, address: &Address) -> Option<bool> {
         let stream = tokio::time::timeout(self.timeout, self.tls.as_ref()?.connect(address)).await.ok()?.ok()?;
         let (_, session) = stream.get_ref();
-        session.peer_certificates()?.first().map(crate::reactor::tls::is_legacy_node_certificate)
+        session.peer_certificates()?.first().map(crate::reactor::is_legacy_node_certificate)
     }
 
     /// Does the host report that no process listens at this address?

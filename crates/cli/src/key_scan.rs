@@ -1,10 +1,8 @@
 //! Scans the keys of one node, and queries each page of keys in a pipeline. Called by `estimate`, `client` and
 //! `migrate`.
 
-use crate::admin::Result;
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::{Client, Connection, Fields, Frame, FrameExt, Result};
 use crate::resp::client::write_request;
 
 /// What a report says if the server hides keys from its user.

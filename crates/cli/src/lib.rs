@@ -49,10 +49,10 @@ use russet_reactor as reactor;
 use russet_search as search;
 use russet_server::{acl, service, state};
 
-use crate::base::build_info::{build_commit, set_build_commit};
 use crate::base::crc::crc64;
+use crate::base::{build_commit, set_build_commit};
+use crate::config::disable_protected_mode_by_default;
 use crate::config::file::Role;
-use crate::config::protected_mode::disable_protected_mode_by_default;
 use crate::reactor::start::{self, PRODUCT, random_seed};
 use crate::reactor::sys;
 use crate::state::{REDIS_VERSION, VALKEY_VERSION};

@@ -11,8 +11,7 @@ use super::endpoint::Endpoint;
 use super::output::Outcome;
 use super::session::Deadline;
 use crate::admin::address::Address;
-use crate::admin::client::Client;
-use crate::admin::{Error, ErrorKind, Result};
+use crate::admin::{Client, Error, ErrorKind, Result};
 use crate::config::Config;
 
 #[derive(Args)]

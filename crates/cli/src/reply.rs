@@ -3,8 +3,7 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::admin::Result;
-use crate::admin::connection::Connection;
+use crate::admin::{Connection, Result};
 use crate::resp::client::write_request;
 
 /// The maximum nesting depth. Scripts can nest replies almost 8,000 levels deep.

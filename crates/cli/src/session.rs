@@ -12,11 +12,10 @@ use super::dialer::{ConnectionOptions, Dialer};
 use super::endpoint::Endpoint;
 use super::output::{Outcome, note};
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::proxy_port::{is_proxy_port, ordinary_port};
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Error, ErrorKind, Fault, Result, bail};
+use crate::admin::{
+    Client, Connection, Error, ErrorKind, Fault, Fields, Frame, FrameExt, Node, Result, Survey, bail, is_proxy_port,
+    ordinary_port,
+};
 use crate::config::Config;
 use crate::resp::client::write_request;
 

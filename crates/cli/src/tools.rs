@@ -6,29 +6,21 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::output::bar;
+use crate::base::HashSeed;
 use crate::base::disk::{Disk, reason};
-use crate::base::hash::HashSeed;
 use crate::base::log::{self, Level};
 use crate::config::Config;
-use crate::keyspace::load::OnExisting;
+use crate::keyspace::OnExisting;
 use crate::node::Node;
-use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
-use crate::persistence::aof::rewrite::CommandSink;
-use crate::persistence::rdb::check;
+use crate::persistence::aof::{AofSource, CommandSink, FileToLoad, TornEnd};
 use crate::persistence::rdb::encode::Form;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
-use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::RdbWriter;
-use crate::persistence::snapshot::PieceSink;
-use crate::persistence::state::LoadedFrom;
-use crate::persistence::{convert, pinned};
+use crate::persistence::rdb::{FileSink, LoadError, LoadOptions, LoadReport, RdbLoader, RdbWriter, Reader, check};
+use crate::persistence::{LoadedFrom, PieceSink, convert, pinned};
 use crate::service::load;
 use crate::state::{Identity, REDIS_VERSION, VALKEY_VERSION};
 
-use crate::reactor::clock::Clock;
-use crate::reactor::disk::RealDisk;
-use crate::reactor::host::RealHost;
+use crate::reactor::{Clock, RealDisk, RealHost};
+use crate::storage::alloc;
 
 /// Microseconds of loading between two updates of the progress bar.
 const SLICE_US: u64 = 100_000;
@@ -208,10 +200,10 @@ fn convert_files(
         version,
         ("redis-bits", usize::BITS.to_string().into_bytes()),
         ("ctime", now.seconds().to_string().into_bytes()),
-        ("used-mem", crate::storage::alloc::used_memory().to_string().into_bytes()),
+        ("used-mem", alloc::used_memory().to_string().into_bytes()),
         ("aof-base", b"0".to_vec()),
     ];
-    aux.extend(crate::persistence::rdb::redis_8_12::features_field(keyspace));
+    aux.extend(crate::persistence::rdb::features_field(keyspace));
     let mut temp = output.as_os_str().to_owned();
     temp.push(".temp");
     let sink = FileSink::new(Arc::new(RealDisk), Path::new(&temp), output, true, Arc::new(|| {}));

@@ -5,12 +5,11 @@ use std::rc::Rc;
 use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 
 use super::ffi::lua_bounded::{self, Kind};
-use super::ffi::machine::Exchange;
-use super::ffi::{lua_sandbox, lua_tables};
+use super::ffi::{Exchange, lua_sandbox, lua_tables};
+use crate::base::Texts;
 use crate::base::log::{self, Level};
 use crate::base::sha::sha1_hex;
 use crate::base::shown::shown;
-use crate::base::texts::Texts;
 use crate::resp::Proto;
 
 use super::cjson::SharedOptions;

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use corosensei::Yielder;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
+use super::ffi::Exchange;
 use super::ffi::lua_calls::{self, Returned, Runner};
 use super::ffi::lua_lists::List;
-use super::ffi::machine::{self, Exchange, Machine};
+use super::ffi::machine::{self, Machine};
 use crate::base::number::format_g;
-use crate::base::texts::Texts;
+use crate::base::{Texts, log};
 use crate::resp::Proto;
 use crate::storage::alloc;
 
@@ -210,7 +211,7 @@ impl Engine {
         let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Request, Pause>, request: Request| {
             // If the state cannot be created, the coroutine ends and `resume` reports the failure.
             if let Err(error) = live(yielder, request, kind, memory_max, (versions, random)) {
-                crate::base::log::warning(&format!("Cannot create a Lua state: {error}"));
+                log::warning(&format!("Cannot create a Lua state: {error}"));
             }
         });
         let mut engine = Engine {
@@ -568,7 +569,7 @@ fn live(
                     }
                     Request::SwitchUser(next) => {
                         if let Err(error) = user.switch_to(next) {
-                            crate::base::log::warning(&format!("Cannot restore a user's cjson options: {error}"));
+                            log::warning(&format!("Cannot restore a user's cjson options: {error}"));
                         }
                         Request::Continue
                     }
@@ -644,7 +645,7 @@ impl machine::Outside for Server<'_> {
 
     fn note_growth(&self) {
         if adapt_pace_to_memory(self.lua).is_err() {
-            crate::base::log::verbose("Cannot shorten the hook interval for a script with high memory usage");
+            log::verbose("Cannot shorten the hook interval for a script with high memory usage");
         }
     }
 }
@@ -671,7 +672,7 @@ fn suspend_for_tick(lua: &Lua, yielder: &Yielder<Request, Pause>) -> bool {
         && let Some(watcher) = watcher
         && let Err(error) = change_pace(lua, watcher, Pace::KILLED)
     {
-        crate::base::log::warning(&format!("Cannot interrupt a killed script immediately: {error}"));
+        log::warning(&format!("Cannot interrupt a killed script immediately: {error}"));
     }
     is_killed
 }
@@ -770,7 +771,7 @@ fn run_collector_steps(lua: &Lua, watcher: &Watch) -> bool {
                 return true;
             }
             Err(_) => {
-                crate::base::log::warning("Lua garbage collection failed");
+                log::warning("Lua garbage collection failed");
                 return true;
             }
         }
@@ -807,7 +808,7 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
     // Clear the running state first, so that a kill in reply to a tick below cannot affect the next script.
     let was_watched_closely = mode.take().has_changed_pace;
     if was_watched_closely && let Err(error) = watch(lua, watcher.clone(), Pace::NORMAL) {
-        crate::base::log::warning(&format!("Cannot install the Lua hook that interrupts scripts: {error}"));
+        log::warning(&format!("Cannot install the Lua hook that interrupts scripts: {error}"));
     }
     // Lua collects only at its own pace, so force a collection before one script's garbage starves the next script of
     // memory. Garbage may use at most half of the memory that live data leave free.
@@ -816,7 +817,7 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
         kept.clamp(GARBAGE_SMALL_MAX, GARBAGE_MAX).min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);
     if lua.used_memory().saturating_sub(kept) > garbage_max {
         if collect_all(lua).is_err() {
-            crate::base::log::warning("Lua garbage collection failed for a script");
+            log::warning("Lua garbage collection failed for a script");
         }
         watcher.collected.set(lua.used_memory());
         resume_watching(engine);
@@ -826,7 +827,7 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
 /// Makes garbage collection cycles checkpoints again, if a script has ended that by running out of memory or stack.
 fn resume_watching(engine: &Parts) {
     if engine.resume_watching.call::<()>(()).is_err() {
-        crate::base::log::warning("Cannot watch the Lua garbage collector after a script");
+        log::warning("Cannot watch the Lua garbage collector after a script");
     }
 }
 

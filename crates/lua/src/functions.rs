@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::shown::shown;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 
 use super::engine::{Registration, Slot};
 use super::shebang::ScriptFlags;

@@ -8,32 +8,33 @@
 #![warn(unreachable_pub)]
 
 mod api;
-pub mod bit;
+mod bit;
 mod bounds;
-pub mod cache;
-pub mod cjson;
-pub mod cmsgpack;
+mod cache;
+mod cjson;
+mod cmsgpack;
 mod convert;
-pub mod engine;
+mod engine;
 pub mod ffi;
-pub mod functions;
+mod functions;
 mod msgpack_writer;
 mod patterns;
 mod raise;
 mod random;
-pub mod shebang;
-pub mod structs;
+mod shebang;
+mod structs;
 mod tables;
 #[cfg(test)]
 mod tests;
-pub mod user;
-pub mod words;
+mod user;
+mod words;
 
 pub use cache::{ScriptCache, Sha, Stay};
-pub use engine::{Call, End, Engine, Kind, Repeated, Run, Slot, Step, Versions};
-pub use functions::{Function, Libraries, Library};
+pub use engine::{Call, End, Engine, Kind, Registration, Repeated, Run, Slot, Step, Versions};
+pub use functions::{Function, Libraries, Library, library_of, parse_metadata};
 pub use random::Random;
 pub use shebang::{ScriptFlags, Shebang};
+pub use user::ScriptUser;
 pub use words::Words;
 
 use russet_core::{base, resp, storage};

@@ -2,7 +2,7 @@
 
 use crate::base::bits::bits;
 use crate::base::shown::shown;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 
 bits! {
     /// The flags that a script declares, as FUNCTION LIST shows them.

@@ -2,9 +2,8 @@
 
 use std::sync::OnceLock;
 
-use crate::base::cpu_list::parse_cpu_list;
 use crate::base::disk::reason;
-use crate::base::log;
+use crate::base::{log, parse_cpu_list};
 use crate::config::Config;
 
 use super::sys;

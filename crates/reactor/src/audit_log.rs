@@ -16,8 +16,8 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 use crate::state::Server;
-use crate::state::audit::queue::{AuditLog, BATCH_BYTES_MAX};
 use crate::state::audit::record::Record;
+use crate::state::audit::{AuditLog, BATCH_BYTES_MAX};
 
 const SYSLOG_SOCKET: &str = if cfg!(target_os = "macos") { "/var/run/syslog" } else { "/dev/log" };
 const MODE: u32 = 0o600;

@@ -360,7 +360,7 @@ fn may_start_with(input: &[u8], prefix: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
     use crate::cluster::wire::{Body, Packet};
 
     fn optional(secrets: &[&str]) -> Policy {

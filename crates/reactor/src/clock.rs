@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now};
 use crate::sys;
 
 /// The clocks. The system clock is read once per turn. Between two readings, the time is derived from the CPU's cycle

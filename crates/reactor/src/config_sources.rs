@@ -7,7 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use crate::config::file::{CommandLine, ConfigFiles, Sources};
-use crate::config::source_lines::{SourceLine, read_source_lines};
+use crate::config::{SourceLine, read_source_lines};
 use crate::state::config_rewrite::ConfigSource;
 
 /// How the process was started.

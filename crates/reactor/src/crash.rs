@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
 
-use crate::base::log;
+use crate::base::{build_commit, log};
 use crate::config::Config;
 use crate::storage::alloc;
 
@@ -119,7 +119,7 @@ fn write_report(log_cause: impl FnOnce()) {
     log_cause();
     let version = env!("CARGO_PKG_VERSION");
     let arch = std::env::consts::ARCH;
-    let commit = crate::base::build_info::build_commit();
+    let commit = build_commit();
     emergency(format_args!("Russet version={version}, arch={arch}, commit={commit}, thread={}", sys::thread_id()));
     let mut frames = [0; FRAMES_MAX];
     let count = sys::return_addresses(&mut frames);

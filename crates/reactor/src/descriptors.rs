@@ -1,6 +1,7 @@
 //! The file descriptor budget. A connection is accepted only if descriptors remain for data files, spill files and
 //! links to other servers, so that saving and failover work however many clients connect.
 
+use crate::http::descriptors_max;
 use crate::replication::spill_budget;
 use crate::state::Server;
 
@@ -54,7 +55,7 @@ fn fits(server: &Server, sockets: usize) -> bool {
     let spill_files = if server.replication.is_active { spill_budget::FILES_MAX } else { 0 };
     // Each I/O thread needs a poll, a waker and both ends of a pipe.
     let io_threads = 4 * server.stats.io_threads.len();
-    let http = crate::http::descriptors_max(server);
+    let http = descriptors_max(server);
     let needed = (server.clients.len() + sockets + spill_files + io_threads + http) as u64 + RESERVED_FILES;
     sys::raise_open_files(needed + HEADROOM) >= needed
 }

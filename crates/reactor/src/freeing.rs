@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Sender, channel};
 
 use crate::config::Text;
-use crate::keyspace::lazyfree::Waste;
+use crate::keyspace::Waste;
 
 use super::affinity;
 

@@ -13,9 +13,8 @@ use std::time::Duration;
 use std::{fs, io};
 
 use crate::base::disk::{Disk, Readers, reason};
-use crate::base::host::{Host, ProcessFacts, ProgramEnd, Slack};
 use crate::base::job::{Breathe, CpuClock, Job, Sleep, Wake};
-use crate::base::log;
+use crate::base::{Host, ProcessFacts, ProgramEnd, Slack, log};
 use crate::config::{Config, OomScoreAdj};
 use crate::http::Endpoint;
 use crate::storage::alloc;
@@ -213,7 +212,7 @@ impl Host for RealHost {
     }
 
     fn allocator_slack(&mut self) -> Slack {
-        crate::storage::alloc::slack()
+        alloc::slack()
     }
 
     fn socket_memory(&mut self, limit: usize) -> usize {
@@ -340,7 +339,7 @@ impl Host for RealHost {
 
     fn stop_process(&mut self) {
         if let Err(error) = signal_hook::low_level::raise(signal_hook::consts::SIGSTOP) {
-            crate::base::log::warning(&format!("Cannot suspend the process: {error}"));
+            log::warning(&format!("Cannot suspend the process: {error}"));
         }
     }
 

@@ -4,8 +4,7 @@
 
 use crate::config::Config;
 use crate::state::Server;
-use crate::storage::alloc;
-use crate::storage::arena::{Advice, advise_data_arena};
+use crate::storage::{Advice, advance_decay, advise_data_arena, alloc, keep_unused_pages};
 
 use super::sys;
 
@@ -93,9 +92,9 @@ impl HugePages {
         let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
         let keeps_unused = self.is_allowed && self.unused.refresh(sample) <= unused_max;
         if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {
-            crate::storage::arena::keep_unused_pages(keeps_unused);
+            keep_unused_pages(keeps_unused);
         }
-        crate::storage::arena::advance_decay();
+        advance_decay();
     }
 
     fn decide(&mut self, now_us: u64, limit: usize, sample: Sample) -> bool {
@@ -116,7 +115,7 @@ impl UnusedPages {
     /// Returns the size of the unused pages. A quiet server reuses the last measurement.
     fn refresh(&mut self, sample: Sample) -> usize {
         let Sample { used, resident, .. } = sample;
-        let allocated_total = crate::storage::alloc::thread_allocated_bytes();
+        let allocated_total = alloc::thread_allocated_bytes();
         let allocated = (allocated_total - self.allocated_total) as usize;
         let change = allocated.max(used.abs_diff(self.used)).max(resident.abs_diff(self.resident));
         if change >= MEASURED_BYTES_MIN {

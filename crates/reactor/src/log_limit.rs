@@ -3,9 +3,7 @@
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::base::log;
-use crate::base::log_limit::{LogLimiter, set_log_filter};
-use crate::base::time::MonoTime;
+use crate::base::{LogLimiter, MonoTime, log, set_log_filter};
 
 /// Limits all later lines. The start-up warnings precede this, so that all of them are logged.
 pub(super) fn start() {

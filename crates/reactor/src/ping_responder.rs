@@ -12,9 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::base::contain::contain_panic;
-use crate::base::link::LinkId;
-use crate::base::log;
+use crate::base::{LinkId, contain_panic, log};
 
 use super::file_calls;
 use super::net::SharedLine;

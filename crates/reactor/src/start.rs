@@ -32,8 +32,10 @@ use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::title::Title;
 use super::{affinity, crash, logging, sys};
+use crate::base::build_commit;
 use crate::clock::Clock;
 use crate::jobs::JOBS;
+use crate::storage::{alloc, set_address_space_probe};
 
 pub use checks::validate;
 use checks::{Checked, check_sentinel_file, set_up_node, warn_of_open_server, warn_of_unwritable_dir};
@@ -103,11 +105,10 @@ fn start(
         options: &line.options,
     };
     let mut files = StartFiles { start_dir: &start_dir };
-    let (loaded, overridden) =
-        crate::config::file::load_with_overrides(sources, role, &mut files).map_err(|error| {
-            let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
-            format!("{}{usage}", error.report(PRODUCT))
-        })?;
+    let (loaded, overridden) = file::load_with_overrides(sources, role, &mut files).map_err(|error| {
+        let usage = if is_mistyped_command(&error, line.path.as_deref()) { usage } else { "" };
+        format!("{}{usage}", error.report(PRODUCT))
+    })?;
     let clock = Clock::new();
     let early_log = logging::hold();
     let checked = checks::check(&loaded, role, &clock);
@@ -145,7 +146,7 @@ fn start(
     let pid = std::process::id();
     log::notice("oO0OoO0OoO0Oo Russet is starting oO0OoO0OoO0Oo");
     let version = env!("CARGO_PKG_VERSION");
-    let commit = crate::base::build_info::build_commit();
+    let commit = build_commit();
     log::notice(&format!("Russet version={version}, bits=64, commit={commit}, pid={pid}, just started"));
     match &config_file {
         Some(_) => log::notice("Configuration loaded"),
@@ -165,8 +166,8 @@ fn start(
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
     early_log.release();
     warn_of_unwritable_dir(&config);
-    crate::storage::alloc::track_other_threads();
-    crate::storage::address_space::set_address_space_probe(sys::mappable_bytes);
+    alloc::track_other_threads();
+    set_address_space_probe(sys::mappable_bytes);
     adjust_open_files(&mut config);
     let huge_pages = super::huge_pages::HugePages::start(&config);
     if config.zero_copy_replies {

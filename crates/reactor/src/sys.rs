@@ -19,7 +19,7 @@ pub(crate) fn utc_offset(unix_seconds: i64) -> i32 {
 pub(super) fn free_unused_templates() {
     // SAFETY: the process runs only the server's code. Only COPY takes a value's bytes out of its entry, and it stores
     // them within the same command.
-    unsafe { crate::storage::template::sweep::free_unused_templates() }
+    unsafe { crate::storage::template::free_unused_templates() }
 }
 
 /// Bytes that an unprivileged process can still write to the file system of `dir`. None if it reports no size.

@@ -452,7 +452,7 @@ pub fn not_found(name: &[u8]) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn random_catalog(rng: &mut Rng) -> Catalog {
         let mut catalog = Catalog::default();

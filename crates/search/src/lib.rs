@@ -13,15 +13,19 @@ mod arguments;
 pub mod catalog;
 pub mod evaluation;
 pub mod explain;
-pub mod index;
-pub mod plan;
-pub mod query;
-pub mod results;
+mod index;
+mod plan;
+mod query;
+mod results;
 pub mod schema;
-pub mod text;
-pub mod vector;
-pub mod vocabulary;
+mod text;
+mod vector;
+mod vocabulary;
 mod word_set;
+
+pub use index::{DocId, Index};
+pub use plan::{Kind, Partial};
+pub use vocabulary::{Dump, WordChange, load_dictionaries, save_dictionaries};
 
 use russet_core::{base, resp, storage, types};
 

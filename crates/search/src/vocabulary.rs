@@ -14,7 +14,7 @@ use super::word_set::WordSet;
 use super::{Budget, Progress};
 use crate::base::log;
 use crate::resp::{CommandError, Reply};
-use crate::storage::module::{FieldReader, FieldWriter};
+use crate::storage::{FieldReader, FieldWriter};
 
 /// The maximum memory of all dictionaries and synonyms. In a cluster, each change sends them to every master.
 const BYTES_MAX: usize = 8 << 20;

@@ -97,7 +97,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn a_set_and_its_differences_equal_those_of_a_model() {

@@ -3,7 +3,7 @@
 //! A grammar is a line of words: literal words, `{kind}` for random ones, `[a|b]` for one of several (an empty choice is
 //! left out), `(words)?` for words that come half the time, `(words)*` for one to four repetitions.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::client::{Conn, Reply};
 

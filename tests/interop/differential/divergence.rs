@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::commands::Compare::Shape;
 use super::commands::{Generator, Line};

@@ -1,6 +1,6 @@
 //! Random Lua values and scripts. The scripts report their results in a form that does not depend on addresses.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 /// Shows any value: numbers in full, tables in the order in which `pairs` gives them.
 const SHOW: &str = r#"

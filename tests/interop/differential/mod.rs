@@ -14,7 +14,7 @@ mod users;
 use crate::client::{Conn, Reply, show_request};
 use crate::server::Server;
 use commands::{Compare, Generator};
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::environment;
 

@@ -1,7 +1,7 @@
 //! Compares arrays, vector sets and HIMPORT with Redis 8.10 (`RUSSET_TEST_REDIS_8_10`): replies to random commands, and
 //! the resulting data after a transfer by DUMP payloads, RDB files and append-only files, in both directions.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::commands::Compare::{Exact, Near, Ranked, Shape, Unordered, UnorderedPairs};
 use super::commands::{Generator, Line};

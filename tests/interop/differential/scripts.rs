@@ -1,7 +1,7 @@
 //! Runs the same random scripts and functions on Russet and a reference server. Replies must agree in both protocols.
 //! `RUSSET_DIFF_SCRIPTS` chooses how many.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 use russet_lua::Sha;
 
 use super::commands::{Compare, Generator};

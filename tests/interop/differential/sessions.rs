@@ -1,7 +1,7 @@
 //! Connection state: transactions, databases, protocols, channels and tracked keys. Two connections alternately send
 //! random commands, and a third subscribes and reads. All frames must agree between Russet and the reference server.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::commands::Compare::{self, Exact, Shape, Unordered};
 use super::commands::{Generator, Line};

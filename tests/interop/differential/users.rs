@@ -1,7 +1,7 @@
 //! Applies the same random ACL rules on Russet and a reference server. The reported rules and the resulting permissions
 //! must agree.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::client::Conn;
 use crate::environment;

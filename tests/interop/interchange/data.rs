@@ -1,7 +1,7 @@
 //! The deterministic dataset to exchange: a hundred thousand keys of every type and encoding.
 
 use redis::{Connection, Pipeline};
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::wait::wait_until;
 

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use russet_core::base::disk::MemoryDisk;
-use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
+use russet_core::base::{LinkEnd, LinkId, LinkOwner};
 use russet_node::LinkAddresses;
 use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
 use russet_server::state::Action;
@@ -1190,7 +1190,7 @@ fn a_connection_of_another_node_moves_slots_and_does_nothing_else() {
 
 #[test]
 fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
-    let trimmed = russet_core::base::slot::Slot::of_key(b"b");
+    let trimmed = russet_core::base::Slot::of_key(b"b");
     for command in ["CLUSTER ADDSLOTS %", "CLUSTER ADDSLOTSRANGE % %", "CLUSTER SETSLOT % STABLE"] {
         let mut node = TestNode::new(CLUSTER);
         node.advance_ms(2500);
@@ -1209,7 +1209,7 @@ fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
 fn trimming_member() -> TestNode {
     let mut node = member("master - 0 0 1 connected 0-99", "master - 0 0 2 connected 100-16383");
     for (tag, count) in [("b", 5000), ("a", 1)] {
-        let slot = russet_core::base::slot::Slot::of_key(tag.as_bytes());
+        let slot = russet_core::base::Slot::of_key(tag.as_bytes());
         node.ask(&format!("CLUSTER SETSLOT {slot} IMPORTING {B}"));
         for key in 0..count {
             node.ask("ASKING");

@@ -1,8 +1,8 @@
 use std::path::Path;
 
+use russet_core::base::Texts;
 use russet_core::base::crc::crc64;
 use russet_core::base::disk::{MemoryDisk, read_all};
-use russet_core::base::texts::Texts;
 use russet_data::persistence::rdb::functions::dump;
 use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
 

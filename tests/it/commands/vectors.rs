@@ -1,4 +1,4 @@
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::runner::{TestNode, check, check_with, check3, encode};
 

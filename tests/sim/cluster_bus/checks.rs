@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use russet_core::base::slot::Slot;
-use russet_protocols::cluster::Cluster;
-use russet_protocols::cluster::node::NodeId;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_core::base::Slot;
 use russet_protocols::cluster::wire::{Body, Packet};
+use russet_protocols::cluster::{Cluster, NodeId, SlotSet};
 
 use super::network::Place;
 

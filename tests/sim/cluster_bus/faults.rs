@@ -1,7 +1,6 @@
 //! Process crashes, network partitions, and the recovery from them.
 
-use russet_core::base::rng::Rng;
-use russet_core::base::slot::Slot;
+use russet_core::base::{Rng, Slot};
 
 use super::network::Network;
 use crate::environment;
@@ -127,7 +126,7 @@ fn an_orphaned_master_gets_a_replica_of_another() {
     network.ask(3, |cluster, now| cluster.replicate(now, id.as_bytes(), false)).expect("a replica may move");
     network.run_until(30_000, "node 0 has a replica again", |network| {
         let nodes = network.cluster(0).nodes();
-        nodes.replicas_of(russet_protocols::cluster::node::MYSELF).count() == 1
+        nodes.replicas_of(russet_protocols::cluster::MYSELF).count() == 1
     });
 }
 
@@ -150,7 +149,7 @@ fn a_new_master_gets_a_spare_replica_with_its_first_slot() {
     network.run(20_000);
     network.ask(5, |cluster, now| cluster.add_slots(now, &slots[..1])).expect("a free slot");
     network.run_until(30_000, "node 5 has a replica", |network| {
-        network.cluster(5).nodes().replicas_of(russet_protocols::cluster::node::MYSELF).count() == 1
+        network.cluster(5).nodes().replicas_of(russet_protocols::cluster::MYSELF).count() == 1
     });
 }
 

@@ -2,9 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet_core::base::link::LinkEnd;
-use russet_core::base::slot::Slot;
-use russet_core::base::time::{MonoTime, Now};
+use russet_core::base::{LinkEnd, MonoTime, Now, Slot};
 use russet_core::config::Config;
 use russet_protocols::cluster::wire::{Body, Kind, Packet, Status};
 use russet_protocols::cluster::{Cluster, Output, Settings};

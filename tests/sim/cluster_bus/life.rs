@@ -1,10 +1,8 @@
 //! The normal life cycle of a cluster: creation, resizing and graceful failover.
 
-use russet_core::base::link::{LinkEnd, LinkId, LinkOwner};
-use russet_core::base::slot::Slot;
-use russet_protocols::cluster::node::NodeFlags;
+use russet_core::base::{LinkEnd, LinkId, LinkOwner, Slot};
 use russet_protocols::cluster::wire::Kind;
-use russet_protocols::cluster::{Cluster, Event, Failover, SlotAction};
+use russet_protocols::cluster::{Cluster, Event, Failover, NodeFlags, SlotAction};
 
 use super::network::{Network, ip_of};
 
@@ -51,8 +49,8 @@ fn a_slot_moves_as_redis_cli_moves_it() {
     let (source, target) = (network.cluster(0).nodes().myself().id, network.cluster(2).nodes().myself().id);
     let set = |network: &mut Network,
                place,
-               action: &dyn Fn(russet_protocols::cluster::node::NodeKey) -> SlotAction,
-               id: russet_protocols::cluster::node::NodeId| {
+               action: &dyn Fn(russet_protocols::cluster::NodeKey) -> SlotAction,
+               id: russet_protocols::cluster::NodeId| {
         let key = network.cluster(place).nodes().find(&id).expect("a known node");
         network.ask(place, |cluster, now| cluster.set_slot(now, moved, action(key), false)).expect("it may move");
     };

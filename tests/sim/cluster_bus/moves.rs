@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 use russet_protocols::cluster::Settings;
 use russet_protocols::cluster::wire::Durability;
 

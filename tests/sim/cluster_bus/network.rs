@@ -4,10 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
-use russet_core::base::link::{LinkEnd, LinkId};
-use russet_core::base::rng::Rng;
-use russet_core::base::slot::Slot;
-use russet_core::base::time::{MonoTime, Now};
+use russet_core::base::{LinkEnd, LinkId, MonoTime, Now, Rng, Slot};
 use russet_core::config::Config;
 use russet_protocols::cluster::{Cluster, Event, LocalState, Output, Settings};
 

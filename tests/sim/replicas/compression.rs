@@ -1,6 +1,6 @@
 //! `repl-compression`: its negotiation, every kind of sync, and the proof of an early failover.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::{answers, cut_off};
 use crate::ask;

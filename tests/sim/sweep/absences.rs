@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, PARTIAL_COVERAGE, Topology};
 use super::{Case, Checked, run_cases};

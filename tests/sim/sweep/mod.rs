@@ -25,7 +25,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::environment;
 

@@ -3,10 +3,10 @@
 
 use std::fmt;
 
+use russet_core::base::Slot;
 use russet_core::base::disk::MemoryDisk;
-use russet_core::base::slot::Slot;
 use russet_core::config::file::Role;
-use russet_protocols::cluster::node::{MYSELF, Node};
+use russet_protocols::cluster::{MYSELF, Node};
 
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, SYNCHRONOUS, TIMEOUT_MS, Topology};
 use super::{Case, Checked, run_cases};

@@ -3,8 +3,7 @@
 
 use std::fmt;
 
-use russet_core::base::log;
-use russet_core::base::rng::Rng;
+use russet_core::base::{Rng, log};
 
 use super::cuts::{self, Cut, NODES, Scope};
 use super::deployment::{ALWAYS, DETECTION_MS, Deployment, PARTIAL_COVERAGE, SYNCHRONOUS, TIMEOUT_MS, Topology};

@@ -1,7 +1,7 @@
 //! The procedures whose steps `steps` enumerates. A is a master, and B is its replica in a cluster.
 
-use russet_protocols::cluster::node::NodeFlags;
-use russet_server::state::slot_migration::MoveState;
+use russet_protocols::cluster::NodeFlags;
+use russet_server::state::MoveState;
 
 use super::deployment::{ALWAYS, Deployment, SYNCHRONOUS, Topology};
 use super::steps::sweep;

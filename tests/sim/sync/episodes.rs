@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
+use russet_core::base::Slot;
 use russet_core::base::disk::Disk;
-use russet_core::base::slot::Slot;
 
 use super::Scene;
 use super::reshard::Reshard;

@@ -1,7 +1,7 @@
 //! A node hears that node 3 has replaced node 0, and only then receives the headers that node 3 sent as a candidate.
 //! The two connections between a pair of nodes are not ordered.
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 
 use super::Scene;
 use crate::episodes::Files;

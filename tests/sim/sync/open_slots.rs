@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use russet_core::base::Slot;
 use russet_core::base::disk::read_all;
-use russet_core::base::slot::Slot;
 
 use super::Scene;
 use crate::episodes::{Files, isolate};

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use russet_core::base::disk;
-use russet_core::base::slot::Slot;
+use russet_core::base::{Slot, disk};
 
 use super::Scene;
 use crate::each_of_seeds;

@@ -1,7 +1,7 @@
 //! A tool that migrates one list's slot key by key while other things happen. After an error it starts again with the current
 //! masters, as an operator would.
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 
 use crate::request;
 use crate::world::{PORT, World};

@@ -1,9 +1,9 @@
 //! For each rule of the protocol, a scenario that is linearizable with the rule and not without it. Node 0 is the master of the
 //! list under test, and nodes 3 and 6 are its replicas.
 
-use russet_core::base::slot::Slot;
+use russet_core::base::Slot;
 use russet_protocols::replication::sync_replication::Rule;
-use russet_server::state::slot_migration::MoveState;
+use russet_server::state::MoveState;
 
 use super::Scene;
 use crate::episodes::{Files, isolate, remove_data_files};

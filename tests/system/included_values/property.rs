@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::TcpListener;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 use russet_core::config::Directive;
 use russet_core::config::file::{ConfigFiles, Role, Sources, load, parse_command_line};
 use russet_core::config::words::split_words;
-use russet_reactor::config_sources::RealFiles;
+use russet_reactor::RealFiles;
 
 use super::{Site, run, value};
 use crate::client::Conn;

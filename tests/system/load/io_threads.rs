@@ -4,11 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
-use crate::info;
 use crate::server::Server;
-use crate::wait;
+use crate::{info, wait};
 
 fn start(threads: &str, options: &[&str]) -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--io-threads", threads], options].concat())

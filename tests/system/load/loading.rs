@@ -1,6 +1,6 @@
 //! A full cache stays within its process's limit while it loads a file, or its master's snapshot.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::squeezes::{LIMIT_MB, MAXMEMORY_MB, MB, assert_full_and_within_limit, start, write};
 use super::{ours, peak_anonymous_kb};

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::io_threads::request;
 use super::{ours, peak_anonymous_kb};

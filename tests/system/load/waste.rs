@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 #[cfg(not(target_arch = "aarch64"))]
 use super::ours;

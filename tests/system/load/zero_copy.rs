@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 use russet_core::storage::frozen::Pager;
 
 use super::io_threads::{ask, bulk, request, send, used_memory, with_each_count};

@@ -1,6 +1,6 @@
 //! `repl-compression` over real sockets, and beside servers that lack it.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::{client, info, is_in_step, ours, text};
 use crate::environment;

@@ -14,11 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::environment;
-use crate::info;
 use crate::server::{Server, signal};
+use crate::{environment, info};
 use redis::Connection;
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::wait::wait_until;
 

@@ -1,6 +1,6 @@
 //! The output that waits for the target of a MIGRATE.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::{execute, start};
 use crate::client::Conn;

@@ -4,7 +4,7 @@ use super::Severity::{Notice, Warning};
 use super::own_user::own_user;
 use super::{Checker, Finding, Permissions, not_permitted};
 use crate::acl::{Access, User};
-use crate::base::slot::Slot;
+use crate::base::Slot;
 use crate::client::Client;
 use crate::connection::FrameExt;
 use crate::settings::{Settings, may_use_key};

@@ -21,8 +21,7 @@ use tokio_rustls::TlsAcceptor;
 use super::access::Caller;
 use super::throttle::network_of;
 use super::{Shared, lock, routes};
-use crate::base::link::concerns_one_connection;
-use crate::base::log;
+use crate::base::{concerns_one_connection, log};
 use crate::connection::Stream;
 
 pub(super) const CONNECTIONS_MAX: usize = 128;

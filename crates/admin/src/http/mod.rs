@@ -20,8 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::base::MonoTime;
 use crate::base::job::Wake;
-use crate::base::time::MonoTime;
 use crate::state::Server;
 use connections::Listeners;
 use state::State;

@@ -11,13 +11,11 @@ use super::prometheus::Snapshot;
 use super::timeline::Timeline;
 use crate::acl::{Catalog, Request, User};
 use crate::address::Address;
-use crate::base::time::UnixMillis;
-use crate::cluster::node::{MYSELF, NodeFlags};
-use crate::cluster::{ClientTransport, Cluster};
-use crate::state::Server;
-use crate::state::audit::queue::AuditLog;
+use crate::base::UnixMillis;
+use crate::cluster::{ClientTransport, Cluster, MYSELF, NodeFlags};
+use crate::state::audit::AuditLog;
 use crate::state::audit::record::Record;
-use crate::state::sync_replication::State as SyncState;
+use crate::state::{Server, State as SyncState};
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::prometheus::attribute;
 use crate::address::Address;
-use crate::cluster::node::NodeFlags;
+use crate::cluster::NodeFlags;
 use crate::state::Server;
 
 const EVENTS_MAX: usize = 200;

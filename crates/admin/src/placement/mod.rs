@@ -69,7 +69,7 @@ pub struct Risk {
 }
 
 /// Says whether a replica, the second argument, has the resources to replace a master, the first.
-pub type Fitness<'f> = &'f dyn Fn(&Server<'_>, &Server<'_>) -> bool;
+pub(crate) type Fitness<'f> = &'f dyn Fn(&Server<'_>, &Server<'_>) -> bool;
 
 impl Domain {
     pub const ALL: [Domain; 2] = [Domain::Host, Domain::Zone];

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::*;
 use crate::address::Address;
 use crate::client::Fields;
-use crate::cluster::slots::SlotSet;
+use crate::cluster::SlotSet;
 
 const EVENT_COUNT_MAX: usize = 6;
 const MASTER: usize = 0;

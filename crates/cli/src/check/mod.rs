@@ -15,10 +15,7 @@ use super::sentinel_login::SentinelLogin;
 use super::session::{Options, Session};
 use crate::admin::address::Address;
 use crate::admin::check::{CODES, DEPLOYMENT_CODES, Report, Request};
-use crate::admin::client::{Client, Fields};
-use crate::admin::group::Clients;
-use crate::admin::placement::Domain;
-use crate::admin::{Error, ErrorKind, Result};
+use crate::admin::{Client, Clients, Domain, Error, ErrorKind, Fields, Result};
 
 #[derive(Args)]
 pub(super) struct Arguments {

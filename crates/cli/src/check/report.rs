@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::admin::Result;
 use crate::admin::check::{Report, Severity};
-use crate::admin::placement::Domain;
+use crate::admin::{Domain, Result};
 use crate::output::{Outcome, counted, wrap};
 use crate::session::Options;
 

@@ -16,7 +16,7 @@ use crate::key_scan::HIDDEN_KEYS_NOTICE;
 use crate::output::{Outcome, note};
 use crate::reactor::start::random_seed;
 use crate::reply::{self, Reply, Token};
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 use crate::text_file;
 
 /// How long `--pipe` waits for a reply after its input has ended. The input may have ended in the middle of a command.

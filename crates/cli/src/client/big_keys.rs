@@ -7,10 +7,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Arguments;
-use crate::admin::Result;
-use crate::admin::client::Fields;
-use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::hidden_keys::has_hidden_keys;
+use crate::admin::{Connection, Fields, Frame, FrameExt, Result};
 use crate::key_scan::{self, Cursor, HIDDEN_KEYS_NOTICE, length_command, pipeline};
 use crate::output::{Outcome, bar, note, table};
 

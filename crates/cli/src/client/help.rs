@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::{Frame, FrameExt};
 use crate::output::{printable, wrap};
+use crate::resp::split_args;
 
 /// Commands and subcommands by their names in upper case, such as `CLIENT KILL`.
 #[derive(Default)]
@@ -80,7 +81,7 @@ impl Help {
 
     /// Finds the command in an input line, and returns it with the number of arguments typed so far.
     fn find(&self, line: &str) -> Option<(&Entry, usize)> {
-        let words = crate::resp::parser::split_args(line.as_bytes())?;
+        let words = split_args(line.as_bytes())?;
         [2, 1].into_iter().find_map(|length| {
             let name = String::from_utf8_lossy(&words.get(..length)?.join(&b' ')).to_uppercase();
             Some((self.0.get(&name)?, words.len() - length))

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use super::format::{Format, Printer};
 use crate::admin::address::Address;
-use crate::admin::client::Connector;
-use crate::admin::connection::Connection;
-use crate::admin::{ErrorKind, Fault, Result, bail};
+use crate::admin::{Connection, Connector, ErrorKind, Fault, Result, bail};
 use crate::dialer::Dialer;
 use crate::output::note;
 use crate::reply::{self, Aggregate, Reply};

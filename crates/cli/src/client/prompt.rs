@@ -20,10 +20,9 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper};
 use super::format::{Printer, write};
 use super::help::Help;
 use super::link::Link;
-use crate::admin::client::Connector;
-use crate::admin::{Error, Result};
+use crate::admin::{Connector, Error, Result};
 use crate::output::note;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 use crate::secrets::is_secret_command;
 
 const HISTORY_LINES_MAX: usize = 1000;

@@ -7,9 +7,7 @@ use indicatif::HumanBytes;
 use super::Arguments;
 use super::format::{Format, write};
 use super::link::Link;
-use crate::admin::Result;
-use crate::admin::client::Fields;
-use crate::admin::connection::Connection;
+use crate::admin::{Connection, Fields, Result};
 use crate::output::note;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);

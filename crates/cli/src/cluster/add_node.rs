@@ -5,10 +5,7 @@ use futures_util::future::join_all;
 
 use super::slot_migration::{self, MigrationOptions, Scope};
 use super::{Seed, join, placement};
-use crate::admin::connection::FrameExt;
-use crate::admin::placement::{Layout, Shard};
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Result, bail};
+use crate::admin::{FrameExt, Layout, Node, Result, Shard, Survey, bail};
 use crate::endpoint::{Endpoint, addresses, parse_node};
 use crate::output::{Outcome, counted};
 use crate::session::{Session, concurrently};

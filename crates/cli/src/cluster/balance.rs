@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::slot::Slot;
-use russet_protocols::cluster::slots::SlotSet;
+use crate::base::Slot;
+use russet_protocols::cluster::SlotSet;
 
 /// A tolerance for rounding errors, so that no slot is moved without a real gain.
 const EPSILON: f64 = 1e-6;
@@ -61,7 +61,7 @@ pub(super) fn balance(masters: &[(&SlotSet, f64)], loads: &[f64], scope: Scope) 
 mod tests {
     use super::*;
     use crate::admin::topology::all_slots;
-    use crate::base::slot::SLOTS;
+    use crate::base::SLOTS;
 
     const EXACT: Scope = Scope::All { threshold: 0.0 };
 

@@ -9,9 +9,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{Seed, eviction};
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Fault, Result, bail};
+use crate::admin::{ErrorKind, Fault, Frame, FrameExt, Node, Result, bail};
 use crate::output::Outcome;
 use crate::reply::{self, Reply, Token};
 use crate::secrets::is_secret_command;

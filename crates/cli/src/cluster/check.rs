@@ -3,9 +3,8 @@
 use clap::Args;
 
 use super::Seed;
-use crate::admin::Result;
 use crate::admin::check::{CODES, Report};
-use crate::admin::placement::Domain;
+use crate::admin::{Domain, Result};
 use crate::check::report;
 use crate::output::Outcome;
 use crate::session::Session;

@@ -4,10 +4,8 @@ use clap::Args;
 
 use super::{join, placement, status};
 use crate::admin::address::Address;
-use crate::admin::placement::{Layout, Shard};
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
-use crate::base::slot::SLOTS;
+use crate::admin::{Layout, Node, Result, Shard, bail};
+use crate::base::SLOTS;
 use crate::endpoint::{Endpoint, addresses};
 use crate::output::Outcome;
 use crate::session::Session;

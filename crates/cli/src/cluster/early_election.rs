@@ -1,7 +1,7 @@
 //! Which replicas can be elected before their first sync in a new shard. Such a replica lacks the shard's data, and the
 //! other nodes of the shard then discard theirs. This concerns only a replica that comes from another shard.
 
-use crate::admin::survey::Node;
+use crate::admin::Node;
 
 /// Could the replica win an election in which no synced replica takes part? Only Russet is known not to.
 pub(super) fn may_win_unopposed(replica: &Node) -> bool {

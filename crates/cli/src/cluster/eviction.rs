@@ -3,8 +3,7 @@
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 
-use crate::admin::client::{Client, Fields};
-use crate::admin::survey::Node;
+use crate::admin::{Client, Fields, Node};
 use crate::base::number::parse_memory;
 use crate::output::counted;
 

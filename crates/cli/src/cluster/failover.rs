@@ -3,10 +3,8 @@
 use clap::Args;
 
 use super::join;
-use crate::admin::successor::{Successor, unsynced_warning};
-use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{ErrorKind, Node, Result, Successor, Survey, bail, unsynced_warning};
 use crate::endpoint::Endpoint;
 use crate::output::{Outcome, note};
 use crate::session::{Deadline, Session};

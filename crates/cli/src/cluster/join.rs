@@ -6,12 +6,8 @@ use tokio::net::TcpStream;
 use super::placement;
 use crate::admin::address::Address;
 use crate::admin::check::{differences, pinning_conflict};
-use crate::admin::client::Fields;
 use crate::admin::peer_access::{self, MIXED_BUS_REMEDY, Purpose, shares_bus_secret};
-use crate::admin::placement::Layout;
-use crate::admin::settings::Settings;
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Result, bail};
+use crate::admin::{Fields, Layout, Node, Result, Settings, Survey, bail};
 use crate::output::counted;
 use crate::session::{Session, concurrently};
 

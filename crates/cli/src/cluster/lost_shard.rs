@@ -4,8 +4,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::admin::address::Address;
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Fault, Result, bail};
+use crate::admin::{ErrorKind, Fault, Node, Result, Survey, bail};
 use crate::output::counted;
 use crate::session::{Session, concurrently};
 

@@ -6,10 +6,9 @@ use serde_json::{Value, json};
 
 use super::Seed;
 use super::status::size;
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::{Result, bail};
+use crate::admin::{Frame, FrameExt, Result, bail};
+use crate::keyspace::FACTORS;
 use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
-use crate::keyspace::sizing::FACTORS;
 use crate::output::{Outcome, counted, escape, folded_table, table, wrap};
 use crate::session::Session;
 use crate::state::metrics::cache_stats;

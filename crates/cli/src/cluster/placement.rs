@@ -1,9 +1,6 @@
 //! Connects the commands' plans to `admin::placement`: the roles of new nodes, and the warnings about a plan's result.
 
-use crate::admin::Result;
-use crate::admin::placement::{Balance, Domain, Layout, Server};
-use crate::admin::survey::{Node, Survey};
-use crate::admin::survival::{Survival, Verdict};
+use crate::admin::{Balance, Domain, Layout, Node, Result, Server, Survey, Survival, Verdict};
 
 /// Splits `nodes` into `count` shards that join `layout`. Returns the index of each node's master; a master has its own
 /// index.

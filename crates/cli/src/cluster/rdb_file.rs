@@ -6,19 +6,15 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 
 use crate::admin::{Result, bail};
-use crate::base::hash::HashSeed;
-use crate::base::slot::{SLOTS, Slot};
-use crate::base::time::UnixMillis;
+use crate::base::{HashSeed, SLOTS, Slot, UnixMillis};
 use crate::config::Config;
-use crate::keyspace::load::LoadedKey;
+use crate::keyspace::LoadedKey;
 use crate::output::PathContext;
 use crate::persistence::convert;
-use crate::persistence::rdb::build::BuildLimits;
-use crate::persistence::rdb::load::{Item, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
+use crate::persistence::rdb::{BuildLimits, Item, RdbLoader, Reader};
 use crate::reactor::start::random_seed;
 use crate::search::catalog::Catalog;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 pub(crate) struct RdbFile {
     path: PathBuf,

@@ -6,8 +6,7 @@ use clap::Args;
 
 use super::Seed;
 use super::slot_migration::{self, MigrationOptions, Scope};
-use crate::admin::Result;
-use crate::admin::survey::Survey;
+use crate::admin::{Result, Survey};
 use crate::endpoint::parse_node;
 use crate::output::{Outcome, counted};
 use crate::session::Session;

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{ErrorKind, Node, Result, Survey, bail};
 use crate::output::counted;
 use crate::session::Session;
 

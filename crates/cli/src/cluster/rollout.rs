@@ -6,11 +6,7 @@ use serde_json::json;
 
 use crate::admin::address::Address;
 use crate::admin::check::{Finding, new_findings};
-use crate::admin::client::Fields;
-use crate::admin::connection::Connection;
-use crate::admin::settings::Settings;
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Error, Result, bail, peer_access};
+use crate::admin::{Connection, Error, Fields, Node, Result, Settings, Survey, bail, peer_access};
 use crate::output::{Outcome, counted};
 use crate::session::{Deadline, Session, concurrently, require_rewritable_users};
 

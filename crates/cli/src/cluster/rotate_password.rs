@@ -8,9 +8,7 @@ use clap::Args;
 
 use super::Seed;
 use super::rollout::{Commands, Rollout, RolloutOptions, Subject};
-use crate::admin::client::Client;
-use crate::admin::settings::Settings;
-use crate::admin::{Result, bail};
+use crate::admin::{Client, Result, Settings, bail};
 use crate::base::sha::sha256_hex;
 use crate::dialer::ConnectionOptions;
 use crate::output::Outcome;

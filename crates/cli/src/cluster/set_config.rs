@@ -6,10 +6,8 @@ use clap::Args;
 
 use super::rollout::{Rollout, RolloutOptions, Subject};
 use super::{Seed, eviction};
-use crate::admin::client::Fields;
 use crate::admin::peer_access::shares_bus_secret;
-use crate::admin::settings::Settings;
-use crate::admin::{Result, bail};
+use crate::admin::{Fields, Result, Settings, bail};
 use crate::config::set::{self, Permit};
 use crate::config::{Config, DIRECTIVES, Directive, Origin};
 use crate::output::Outcome;

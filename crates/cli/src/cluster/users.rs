@@ -6,10 +6,8 @@ use clap::Args;
 
 use super::Seed;
 use super::rollout::{Rollout, RolloutOptions, Subject};
-use crate::acl::User;
-use crate::admin::connection::FrameExt;
-use crate::admin::settings::{Settings, invalid_rule, missing_rules};
-use crate::admin::{Result, bail};
+use crate::acl::{User, rules};
+use crate::admin::{FrameExt, Result, Settings, bail, invalid_rule, missing_rules};
 use crate::base::sha::sha256_hex;
 use crate::output::Outcome;
 use crate::session::Session;
@@ -70,7 +68,7 @@ pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &
     let survey = session.survey(target.seed.address()).await?;
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();
-    let words = crate::acl::rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
+    let words = rules::merge(&words).map_err(|_| "a selector lacks its closing parenthesis".to_owned())?;
     if let Some(index) = invalid_rule(&target.name, &words)
         && rollout.is_same_release()
     {

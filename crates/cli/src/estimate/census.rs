@@ -9,18 +9,14 @@ use indicatif::ProgressBar;
 
 use super::{Arguments, Estimate, PIPELINE_BYTES_MAX, Totals, excerpt, memory_usage};
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::hidden_keys::has_hidden_keys;
-use crate::admin::survey::Survey;
-use crate::admin::{Result, bail};
-use crate::base::hash::HashSeed;
+use crate::admin::{Client, Connection, Fields, Frame, FrameExt, Result, Survey, bail};
+use crate::base::HashSeed;
 use crate::config::Config;
 use crate::endpoint::Endpoint;
 use crate::key_scan::{self, Cursor, HIDDEN_KEYS_NOTICE, pipeline};
 use crate::output::bar;
-use crate::persistence::rdb::build::{BuildLimits, Head};
-use crate::persistence::rdb::decode;
+use crate::persistence::rdb::{BuildLimits, Head, decode};
 use crate::reactor::start::random_seed;
 use crate::session::concurrently;
 

@@ -1,8 +1,7 @@
 //! Reads a part of a large collection, as a DUMP payload from which the size of the whole can be extrapolated.
 
 use super::PIPELINE_BYTES_MAX;
-use crate::admin::Result;
-use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::{Connection, Frame, FrameExt, Result};
 use crate::key_scan::{Cursor, length_command};
 use crate::persistence::rdb::{code, encode};
 

@@ -21,7 +21,7 @@ use crate::admin::address::Address;
 use crate::admin::topology::all_slots;
 use crate::keyspace::Db;
 use crate::storage::{EntryRef, OwnedEntry, Value};
-use crate::types::compression::Codec;
+use crate::types::Codec;
 
 /// The maximum total size of the values that one pipeline requests. A larger key is not dumped, because that would
 /// block the server.

@@ -25,8 +25,7 @@ use super::output::{Outcome, counted, table};
 use super::ping::own_address;
 use super::session::{Options, Session};
 use crate::admin::address::Address;
-use crate::admin::client::Fields;
-use crate::admin::{Result, bail};
+use crate::admin::{Fields, Result, bail};
 use deployment::{Deployment, Layout};
 pub(super) use ports::reserve_any as reserve_any_port;
 

@@ -4,9 +4,7 @@ use indicatif::HumanBytes;
 
 use super::facts::version;
 use super::{Arguments, Findings};
-use crate::admin::capacity::Capacity;
-use crate::admin::client::Fields;
-use crate::admin::survey::Node;
+use crate::admin::{Capacity, Fields, Node};
 
 pub(super) const PAGE_BYTES_MAX: u64 = 512 << 10;
 pub(super) const PAGE_BYTES_MIN: u64 = 8 << 10;

@@ -15,10 +15,7 @@ use super::keys::{Database, Scan, databases, describe};
 use super::sync::catch_up;
 use super::throttle::Throttle;
 use super::{Migration, fingerprint};
-use crate::admin::client::Fields;
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::Node;
-use crate::admin::{Error, Result, bail};
+use crate::admin::{Error, Fields, FrameExt, Node, Result, bail};
 use crate::output::{bar, counted};
 use crate::session::Session;
 

@@ -8,11 +8,9 @@ use super::facts::version;
 use super::keys::{Database, Scan, databases, shared};
 use super::layout::Shard;
 use super::{Findings, Migration, capacity};
-use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::hidden_keys::{self, hides_keys};
 use crate::admin::peer_access::is_bus_exposed;
-use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Result};
+use crate::admin::{ErrorKind, Frame, FrameExt, Node, Result};
 use crate::output::{bar, counted};
 use crate::session::Session;
 

@@ -1,8 +1,7 @@
 //! What a server's INFO and errors tell about it.
 
 use crate::admin::address::Address;
-use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Result};
+use crate::admin::{Error, ErrorKind, Node, Result};
 
 /// Error replies that a failover, a restart or a slot migration causes.
 pub(super) const UNAVAILABLE: [&str; 9] =

@@ -7,10 +7,7 @@ use std::path::{Path, PathBuf};
 use super::Arguments;
 use super::facts::{is_same, optional};
 use crate::admin::address::Address;
-use crate::admin::client::Fields;
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Fields, FrameExt, Node, Result, bail};
 use crate::config_file;
 use crate::session::{Session, concurrently, require_rewritable_users};
 

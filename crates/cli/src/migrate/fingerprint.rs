@@ -9,8 +9,7 @@ use super::keys::Database;
 use super::throttle::Throttle;
 use super::value::{self, Pages, Value};
 use super::{capacity, stream};
-use crate::admin::Result;
-use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::{Frame, FrameExt, Result};
 
 const SAMPLE_BYTES: u64 = 1 << 20;
 const SAMPLE_ELEMENTS: u64 = 10_000;

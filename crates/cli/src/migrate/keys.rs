@@ -7,16 +7,12 @@ use bytes::{Buf, Bytes};
 
 use super::capacity;
 use super::facts::{UNAVAILABLE, optional};
-use crate::admin::Result;
-use crate::admin::client::Fields;
-use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::survey::Node;
+use crate::admin::{Connection, Fields, Frame, FrameExt, Node, Result};
 use crate::base::number::parse_i64;
-use crate::base::pinned::PinnedDatabases;
-use crate::base::slot::Slot;
+use crate::base::{PinnedDatabases, Slot};
 use crate::session::{Session, concurrently};
 use crate::spec::Flags;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// A connection that has been idle for longer than this is tested before use. The value is below the shortest `timeout`
 /// that a server can have.

@@ -4,9 +4,7 @@ use super::facts::{follows, is_failing_over, is_master, is_same, upstream, versi
 use super::sentinel::Sentinel;
 use super::{Arguments, Findings, files};
 use crate::admin::address::Address;
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Result, bail};
+use crate::admin::{FrameExt, Node, Result, Survey, bail};
 use crate::cluster::join;
 use crate::cluster::slot_migration::settled;
 use crate::output::counted;

@@ -5,9 +5,7 @@ use futures_util::future::BoxFuture;
 
 use super::Arguments;
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Connector};
-use crate::admin::connection::Connection;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Client, Connection, Connector, ErrorKind, Result, bail};
 use crate::dialer::{Credentials, Dialer};
 use crate::session::{Options, Session};
 

@@ -3,10 +3,7 @@
 //! tool is killed in between, the sentinels do the same once they consider the old master down.
 
 use crate::admin::address::Address;
-use crate::admin::client::Fields;
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{ErrorKind, Fields, FrameExt, Node, Result, bail};
 use crate::session::Session;
 
 pub(super) struct Sentinel {

@@ -3,15 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use russet_protocols::replication::features::rdb_version_to_assume;
+use russet_protocols::replication::rdb_version_to_assume;
 
 use super::facts::{is_master, version};
 use super::layout::Shard;
 use super::{Findings, Migration, capacity, list, login};
-use crate::admin::client::Connector;
-use crate::admin::connection::{Connection, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Connection, Connector, ErrorKind, FrameExt, Node, Result, bail};
 use crate::config::{Config, Directive};
 use crate::resp::client::write_request;
 use crate::secrets::is_secret_directive;

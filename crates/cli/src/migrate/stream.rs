@@ -3,8 +3,7 @@
 use bytes::Bytes;
 
 use super::keys::{Database, shared};
-use crate::admin::Result;
-use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::{Frame, FrameExt, Result};
 
 /// The number of pending entries in one reply, and the size that is assumed for each.
 const PENDING_COUNT: usize = 200;

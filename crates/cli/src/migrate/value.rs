@@ -6,10 +6,7 @@ use super::capacity::PAGE_BYTES_MIN;
 use super::facts::version;
 use super::keys::{Database, shared};
 use super::stream;
-use crate::admin::Result;
-use crate::admin::capacity::size_class;
-use crate::admin::client::Fields;
-use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::{Fields, Frame, FrameExt, Result, size_class};
 
 /// Limits how far a page exceeds its byte budget when large elements follow small ones.
 const PAGE_ELEMENTS_MAX: u64 = 256;

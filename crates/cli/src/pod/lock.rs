@@ -3,10 +3,7 @@
 //! process exits.
 
 use crate::admin::address::Address;
-use crate::admin::client::Client;
-use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Client, Connection, Frame, FrameExt, Node, Result, bail};
 use crate::session::concurrently;
 
 const CHANNEL: &str = "russet:pod-joining";

@@ -3,11 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::client::Client;
-use crate::admin::successor::{ElectionRisk, Successor};
-use crate::admin::survey::Node;
 use crate::admin::topology::{Member, abbreviate, common_slots};
-use crate::admin::{Result, bail};
+use crate::admin::{Client, ElectionRisk, Node, Result, Successor, bail};
 use crate::output::note;
 use crate::session::Deadline;
 

@@ -1,9 +1,8 @@
 //! Chooses the role of a new pod. Pods join one at a time, so each plans for all pods that have no role yet, and takes
 //! its own part of that plan. Otherwise the last pod could be left with a master in its own zone.
 
-use crate::admin::placement::{Balance, Layout, Server, Shard};
-use crate::admin::survey::Node;
 use crate::admin::topology::Member;
+use crate::admin::{Balance, Layout, Node, Server, Shard};
 
 pub(super) struct Vacancies<'a> {
     layout: Layout<'a>,

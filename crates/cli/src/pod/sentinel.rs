@@ -8,9 +8,7 @@ use futures_util::future::join_all;
 
 use super::{addresses, is_other_pod};
 use crate::admin::address::Address;
-use crate::admin::client::Client;
-use crate::admin::group::CurrentMaster;
-use crate::admin::{Result, bail};
+use crate::admin::{Client, CurrentMaster, Result, bail};
 use crate::output::{Outcome, note};
 use crate::session::Session;
 

@@ -5,8 +5,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use crate::base::log::Level;
-use crate::base::log_limit::LogLimiter;
-use crate::base::time::MonoTime;
+use crate::base::{LogLimiter, MonoTime};
 use crate::output::note;
 
 /// Logs a change of state.

@@ -13,9 +13,7 @@ use super::expiry::MISSING;
 use super::link::Target;
 use super::reply::excerpt;
 use super::servers::{open_session, tool_options};
-use crate::admin::Result;
-use crate::admin::connection::Frame;
-use crate::admin::survey::Node;
+use crate::admin::{Frame, Node, Result};
 use crate::migrate::{Database, Depth, Fingerprint, Scan, Throttle, databases, fingerprints};
 use crate::output::bar;
 

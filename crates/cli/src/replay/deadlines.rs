@@ -126,7 +126,7 @@ fn deadline(unit: &[u8], amount: &[u8], now_ms: i64) -> Option<i64> {
 mod tests {
     use super::*;
     use crate::spec::{ArgKind, Argument, Flags};
-    use crate::state::table::CommandTable;
+    use crate::state::CommandTable;
 
     const NOW_MS: i64 = 1_000_000;
 

@@ -9,7 +9,7 @@ use indicatif::HumanBytes;
 
 use crate::admin::{Result, bail};
 use crate::output::PathContext;
-use crate::reactor::cgroup::{free_memory_bytes, is_memory_backed};
+use crate::reactor::{free_memory_bytes, is_memory_backed};
 
 /// The memory that must stay free.
 const RESERVE_BYTES: u64 = 128 << 20;

@@ -62,7 +62,7 @@ use super::output::Outcome;
 use super::signals::interruption;
 use crate::admin::Result;
 use crate::resp::Proto;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 use batcher::Batcher;
 use directives::{DatabaseCount, Directive};
 use link::Target;

@@ -11,7 +11,7 @@ use super::request::{Key, Request};
 use super::verdict::Rule;
 use crate::admin::{Result, bail};
 use crate::resp::client::write_request;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// Further keys of one batch are not recorded.
 const KEYS_MAX: usize = 10_000;

@@ -19,7 +19,7 @@ use super::scripts::Scripts;
 use super::verdict::is_refusal;
 use crate::admin::Result;
 use crate::resp::Proto;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// The TTLs of further keys of one batch are not read.
 const PROBED_KEYS_MAX: usize = 1000;

@@ -3,8 +3,7 @@
 
 use super::reply::Reply;
 use super::request::{Key, Request};
-use crate::base::pinned::PinnedDatabases;
-use crate::base::slot::Slot;
+use crate::base::{PinnedDatabases, Slot};
 use crate::spec::Flags;
 use crate::state::proxy::Route;
 use crate::state::proxy::route::classify;

@@ -10,8 +10,8 @@ use super::port::Port;
 use super::request::{Key, Request};
 use super::verdict::is_permutation;
 use crate::admin::Result;
+use crate::base::PinnedDatabases;
 use crate::base::number::parse_u64;
-use crate::base::pinned::PinnedDatabases;
 
 /// A larger key is deleted on both servers, because copying it again and again would take too long.
 const COPY_BYTES_MAX: i64 = 1 << 20;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::reply::Reply;
 use crate::spec::{Categories, CommandInfo, Flags};
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// Bounds the name of an unknown command, which the report prints.
 const NAME_BYTES_MAX: usize = 40;

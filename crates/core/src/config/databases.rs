@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Config;
 use super::setting::{Line, Origin, Setting, Shape};
-use crate::base::pinned::PinnedDatabases;
+use crate::base::PinnedDatabases;
 
 /// A set of database numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

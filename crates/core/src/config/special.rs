@@ -2,7 +2,7 @@
 
 use super::choice::not_one_of;
 use super::setting::{Line, Origin, Setting, Shape, Text, only_word};
-use crate::base::notify::Notify;
+use crate::base::Notify;
 use crate::base::number::{format_f64, parse_f64, parse_i64, parse_memory};
 
 /// The value of `rdbcompression`: yes or no. The names of Valkey's compression codecs are accepted as yes.

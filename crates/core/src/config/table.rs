@@ -6,19 +6,16 @@
 //! checks both flags against the source code. Immutable directives with either flag are hidden from CONFIG GET patterns,
 //! because they would break tools that pass the result of CONFIG GET back to CONFIG SET.
 
-use crate::base::notify::Notify;
-use crate::base::pinned::PinnedDatabases;
+use crate::base::{Notify, PinnedDatabases};
 
 use super::choice::*;
 use super::databases::Databases;
 use super::directive::{Directive, Flags, directives, shape_or};
 use super::overload::{Subnets, UserLimits};
-use super::prefixes;
-use super::protected_mode;
 use super::repl_compression::ReplCompression;
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
-use super::timeseries;
+use super::{prefixes, protected_mode, timeseries};
 
 const IMMUTABLE: Flags = Flags::IMMUTABLE;
 const MODIFIABLE: Flags = Flags::MODIFIABLE;

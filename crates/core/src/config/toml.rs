@@ -2,7 +2,7 @@
 //! an array the words of one line. For directives that repeat (`save`, `user`, `include` and the like) each element of
 //! an array is a line: an array of words, or a string that is split like a line of redis.conf.
 
-pub mod rewrite;
+pub(crate) mod rewrite;
 
 use std::ops::Range;
 

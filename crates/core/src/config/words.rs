@@ -133,7 +133,7 @@ fn hex_digit(byte: u8) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn quotes_and_escapes_follow_the_rules() {

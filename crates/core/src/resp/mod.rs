@@ -3,13 +3,14 @@
 //! `commands` (replies) and `node` (requests).
 
 pub mod client;
-pub mod error;
+mod error;
 pub mod output;
-pub mod parser;
-pub mod reply;
-pub mod spelling;
+mod parser;
+mod reply;
+mod spelling;
 
 pub use error::CommandError;
 pub use output::Output;
-pub use parser::{Parser, ProtocolError};
-pub use reply::{Proto, Reply};
+pub use parser::{ArgAt, Parser, ProtocolError, RequestLimits, Status, parse_complete, split_args};
+pub use reply::{Proto, Reply, write_command};
+pub use spelling::{TEMPLATE_HMSET, TEMPLATE_RESTORE, UNLINK_MOVED};

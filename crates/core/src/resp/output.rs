@@ -4,9 +4,10 @@
 
 mod bound;
 mod detached;
-pub mod spill;
+mod spill;
 
 pub use detached::{Chunk, Detached};
+pub use spill::{FatalSize, SPILLED_OUTPUT_MIN, Spill, SpillSettings, spill_excess, spill_output, spilled_bytes};
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use crate::storage::shared::OutputString;
 use crate::storage::{Shared, alloc};
 use bound::Bound;
-use spill::{Extent, Spill};
+use spill::Extent;
 
 /// The minimum size of a pooled buffer. Each message to a replica or subscriber allocates a smaller buffer, and such
 /// buffers would otherwise fill the pool.

@@ -1,8 +1,7 @@
 //! The reply writer: one call per RESP element, in the protocol version that the client speaks.
 
 use crate::base::shown::write_shown;
-use crate::storage::Shared;
-use crate::storage::compressed::CompressedRef;
+use crate::storage::{CompressedRef, Shared};
 
 use super::output::{LongReply, Mark, Output, SHARE_MIN, SLICE_BYTES};
 

@@ -2,12 +2,11 @@
 //! read it. Deliberately absent: what a command does (`commands`) and the table of names (`state`). The terms are
 //! those of COMMAND DOCS and COMMAND INFO: <https://redis.io/docs/latest/commands/command-docs/>.
 
-pub mod argument;
-pub mod key;
+mod argument;
+mod key;
 mod properties;
 
-pub use argument::{ArgKind, Argument};
-pub use argument::{block, double, integer, key, oneof, pattern, string, token, unix_time};
+pub use argument::{ArgKind, Argument, block, double, integer, key, oneof, pattern, string, token, unix_time};
 pub use key::{Begin, Find, KeyFlags, KeySpec};
 pub use properties::{Growth, GrowthOfRequest, Properties};
 

@@ -1,7 +1,7 @@
 //! The properties of a command that dispatch and ACL consult, and that COMMAND INFO does not show.
 
+use crate::base::UnixMillis;
 use crate::base::bits::bits;
-use crate::base::time::UnixMillis;
 
 bits! {
     /// The special treatment that a command needs. Most commands need none.

@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
-use crate::base::host::Slack;
+use crate::base::Slack;
 
 pub use super::size_class::good_size;
 

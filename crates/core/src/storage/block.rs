@@ -18,7 +18,7 @@ use super::mover::Mover;
 use super::prefetch;
 
 /// Manages the allocations that a block owns through pointers in its bytes.
-pub trait Contents {
+pub(crate) trait Contents {
     /// Called when `bytes` has been copied from another block. Must acquire a reference to every allocation that it
     /// points to.
     fn copied(bytes: &[u8]);
@@ -37,7 +37,7 @@ const ALIGN: usize = align_of::<Header>();
 const _: () = assert!(HEADER_BYTES == 8 && ALIGN == 8);
 
 /// Reference-counted bytes with copy-on-write.
-pub struct Block<C: Contents> {
+pub(crate) struct Block<C: Contents> {
     header: NonNull<Header>,
     contents: PhantomData<C>,
 }
@@ -201,7 +201,7 @@ pub(crate) fn capacity_for(content: usize) -> usize {
 }
 
 /// The smallest allocator size class that holds `bytes`.
-pub fn size_class(bytes: usize) -> usize {
+pub(crate) fn size_class(bytes: usize) -> usize {
     super::size_class::geometric_size(bytes)
 }
 

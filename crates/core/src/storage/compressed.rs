@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
 
 use super::alloc::good_size;
-use crate::base::account::Charge;
+use crate::base::Charge;
 
 /// The maximum length of a string that is compressed. Decompressing that much takes about as long as a time slice of
 /// background work.

@@ -113,7 +113,7 @@ impl Drop for EntryCopies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
+    use crate::base::HashSeed;
     use crate::storage::{Encoding, NewValue, Table, Type, Value};
 
     #[test]

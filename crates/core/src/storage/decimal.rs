@@ -33,7 +33,7 @@ pub(crate) fn parse_canonical(text: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn only_canonical_decimals_are_encoded_as_integers() {

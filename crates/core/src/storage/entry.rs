@@ -34,7 +34,7 @@ use super::{Object, template};
 /// The length of the longest key. An entry stores that length in four bytes.
 pub const KEY_BYTES_MAX: usize = u32::MAX as usize;
 
-pub use self::edit::{EntryMut, InlineRegion};
+pub use self::edit::EntryMut;
 pub use super::encoding::{Encoding, Type};
 
 /// A borrowed view of an entry's value.

@@ -193,7 +193,7 @@ fn widen<R: ByteRegion>(region: &mut R, to: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
     use std::collections::BTreeSet;
 
     #[test]

@@ -187,7 +187,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn lend(string: &Shared<Vec<u8>>) -> (LentString, Vec<u8>) {
         let object = LentString::or_clone(&Object::Blob(string.clone()));

@@ -242,8 +242,7 @@ impl NodePlace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
-    use crate::base::rng::Rng;
+    use crate::base::{HashSeed, Rng};
     use crate::storage::array::{Array, SliceLimits};
     use crate::storage::dict::Dict;
     use crate::storage::quicklist::{NodeLimits, Quicklist};

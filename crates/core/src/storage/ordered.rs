@@ -552,7 +552,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn agrees_with_a_btree_and_clones_do_not_change() {

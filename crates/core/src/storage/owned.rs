@@ -100,7 +100,7 @@ impl Drop for OwnedEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
+    use crate::base::HashSeed;
     use crate::storage::table::prefix_of_hash;
     use crate::storage::{Encoding, Table};
 

@@ -60,7 +60,7 @@ impl<'a, C> View<'a, C> {
 ///
 /// # Safety
 /// `for_each_large` must visit each pointer to an out-of-line element (see `large`) exactly once, and nothing else.
-pub unsafe trait Layout {
+pub(crate) unsafe trait Layout {
     /// Calls `visit` with the position of each pointer to an out-of-line element.
     fn for_each_large(bytes: &[u8], visit: impl FnMut(&[u8]));
 }

@@ -264,7 +264,7 @@ mod avx2 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     #[cfg_attr(miri, ignore = "slow")]

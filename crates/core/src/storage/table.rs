@@ -21,26 +21,30 @@
 //! table keeps only the bits of buckets (`snapshot`).
 
 mod cursor;
-pub mod defrag;
+mod defrag;
 mod directories;
 mod expiries;
 mod growth;
 mod segment;
-pub mod slots;
+mod slots;
 mod snapshot;
 mod walk;
+
+pub use defrag::Unfinished;
+pub use slots::first_hash_of;
 
 use super::entry::{self, EntryMut, EntryRef, NewValue, RawEntry, Type};
 use super::expiry::ExpiryIndex;
 use super::owned::OwnedEntry;
 use super::prefetch::prefetch;
 use super::{Object, Value};
-use crate::base::hash::{KeyHasher, KeyOrder};
-use crate::base::slot::Slot;
+use crate::base::{KeyHasher, KeyOrder, Slot};
 
 use directories::{Directories, Directory, Slots};
-use segment::{AWAY, Bucket, OVERFLOW, PARITY, Position, SIZES, SLOTS, SegmentPtr};
-use segment::{lower_overflow, match_away, match_tags, put, tag_of};
+use segment::{
+    AWAY, Bucket, OVERFLOW, PARITY, Position, SIZES, SLOTS, SegmentPtr, lower_overflow, match_away, match_tags, put,
+    tag_of,
+};
 use walk::hash_after;
 
 const PREFIX_HASH_BITS: u32 = 40;

@@ -6,8 +6,11 @@
 //! and their numbers are then reused. The number and size of templates are bounded: at the limit, further hashes store
 //! their own field names.
 
-pub mod hint;
-pub mod sweep;
+mod hint;
+mod sweep;
+
+pub use hint::{TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};
+pub use sweep::free_unused_templates;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,7 +22,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Encoding, EntryRef, Value};
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 
 const TEMPLATES_MAX: usize = 4096;
 /// The maximum total size of the field names in all templates.

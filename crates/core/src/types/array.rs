@@ -1,8 +1,7 @@
 //! Array semantics: ring buffers, the most recent elements, and the slice settings.
 
 use crate::config::Config;
-use crate::storage::array::{Array, INDEX_MAX, Item, SliceLimits};
-use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Object, Value};
+use crate::storage::{Array, Encoding, EntryMut, EntryRef, INDEX_MAX, Item, NewValue, Object, SliceLimits, Value};
 
 /// The array that an entry holds; None if it holds another type.
 pub fn read<'a>(entry: EntryRef<'a>) -> Option<&'a Array> {

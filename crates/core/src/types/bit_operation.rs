@@ -125,7 +125,7 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     #[cfg_attr(miri, ignore = "slow")]

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::base::number;
 use crate::storage::{EntryMut, NewValue, simd};
 
 /// The unit of a range's bounds.
@@ -90,7 +91,7 @@ impl Field {
             b'u' => false,
             _ => return None,
         };
-        let bits = crate::base::number::parse_i64(digits)?;
+        let bits = number::parse_i64(digits)?;
         let most = if is_signed { 64 } else { 63 };
         (1..=most).contains(&bits).then_some(Field { is_signed, bits: bits as u32 })
     }
@@ -159,7 +160,7 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn counting_and_finding_agree_with_one_bit_at_a_time() {

@@ -9,9 +9,9 @@ mod templates;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::account::{Account, Charge, Ledger};
-use crate::storage::compressed::{Compressed, CompressedRef, Encoder, PLAIN_BYTES_MAX, Predecessor, Totals};
-use crate::storage::{NewValue, OwnedEntry, Type};
+use crate::base::{Account, Charge, Ledger};
+use crate::storage::compressed::{Encoder, PLAIN_BYTES_MAX};
+use crate::storage::{Compressed, CompressedRef, NewValue, OwnedEntry, Predecessor, Totals, Type};
 
 use super::string;
 
@@ -434,7 +434,7 @@ fn looks_random(plain: &[u8]) -> bool {
 #[cfg(all(test, not(miri)))]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     /// Generates test records whose field names are derived from the seed `schema`.
     fn records(schema: u64) -> impl Iterator<Item = String> {

@@ -260,7 +260,7 @@ fn squash(bits: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn a_geohash_score_is_accurate_to_a_metre() {

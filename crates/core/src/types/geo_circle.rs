@@ -41,7 +41,7 @@ impl Circle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn every_answer_agrees_with_the_exact_distance() {

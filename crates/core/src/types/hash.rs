@@ -7,13 +7,12 @@
 
 use std::borrow::Cow;
 
-use crate::base::hash::HashSeed;
-use crate::storage::dict::{Dict, FieldRef};
+use crate::base::HashSeed;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
 use crate::storage::region::Behind;
 use crate::storage::template::{HeldTemplate, Template, TemplateKind};
-use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
+use crate::storage::{ByteRegion, Dict, Encoding, EntryMut, EntryRef, FieldRef, NewValue, Object, Type, Value};
 
 use super::name_index::NameIndex;
 use super::{Limits, PACKED_BYTES_MAX, hash_template, set, set_expiry};

@@ -11,8 +11,7 @@
 
 use std::borrow::Cow;
 
-use crate::base::hash::HashSeed;
-use crate::base::texts::Texts;
+use crate::base::{HashSeed, Texts};
 use crate::config::Config;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};

@@ -384,7 +384,7 @@ pub fn describe_sparse(bytes: &[u8]) -> Result<String, Invalid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn sparse_and_dense_agree_with_plain_registers() {

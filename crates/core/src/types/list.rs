@@ -7,8 +7,8 @@
 use std::ops::ControlFlow;
 
 use crate::storage::listpack::{self, Element, Needle, Order};
-use crate::storage::quicklist::{Entry, Iter, NodeLimits, Quicklist};
-use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Value};
+use crate::storage::quicklist::Iter;
+use crate::storage::{ByteRegion, Encoding, Entry, EntryMut, EntryRef, NewValue, NodeLimits, Object, Quicklist, Value};
 
 /// An end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -238,8 +238,7 @@ pub fn remove_values(entry: &mut EntryMut<'_>, value: &[u8], count: usize, order
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
-    use crate::base::rng::Rng;
+    use crate::base::{HashSeed, Rng};
     use crate::storage::{Table, Type};
 
     #[test]

@@ -3,7 +3,7 @@
 //! The compact encodings are searched linearly. A request with many names therefore indexes the elements that it passes,
 //! and so reads the value at most once.
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::EntryRef;
 use crate::storage::listpack::Element;
 

@@ -4,32 +4,45 @@
 pub mod array;
 pub mod bit_operation;
 pub mod bitmap;
-pub mod compression;
+mod compression;
 pub mod digest;
-pub mod filter;
-pub mod geo;
-pub mod geo_circle;
-pub mod geo_polygon;
+mod filter;
+mod geo;
+mod geo_circle;
+mod geo_polygon;
 pub mod hash;
-pub mod hash_template;
+mod hash_template;
 pub mod hyperloglog;
 pub mod json;
 pub mod list;
-pub mod list_compression;
-pub mod lookup;
+mod list_compression;
+mod lookup;
 pub mod module;
 mod name_index;
 pub mod set;
-pub mod set_expiry;
+mod set_expiry;
 pub mod sketch;
 pub mod stream;
 pub mod string;
-pub mod string_edit;
+mod string_edit;
 pub mod subkey;
-pub mod suggestions;
-pub mod timeseries;
+mod suggestions;
+mod timeseries;
 pub mod vectors;
 pub mod zset;
+
+pub use compression::{Codec, Thresholds, prefix_hash};
+pub use filter::Filter;
+pub use geo::{LATITUDE_MAX, LONGITUDE_MAX, Point, Shape};
+pub use geo_circle::Circle;
+pub use geo_polygon::Polygon;
+pub use hash_template::{TemplateRange, entry_with_template, has_sorted_template, is_table_template, restore_template};
+pub use list_compression::compress_list;
+pub use lookup::{Expiries, Lookup};
+pub use set_expiry::Member;
+pub use string_edit::change_ranges;
+pub use suggestions::Suggestions;
+pub use timeseries::{is_newer_series, read_series};
 
 /// The size limits of a packed collection.
 #[derive(Clone, Copy, Debug)]

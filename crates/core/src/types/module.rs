@@ -2,10 +2,11 @@
 
 use std::any::Any;
 
-use crate::storage::module::{FieldReader, ModuleValue};
-use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
+use crate::storage::{Encoding, EntryMut, EntryRef, FieldReader, ModuleValue, NewValue, Object, Type, Value};
 
-use super::sketch::{self, bloom::Bloom, count_min::CountMin, cuckoo::Cuckoo, tdigest::TDigest, topk::TopK};
+use super::sketch::bloom::Bloom;
+use super::sketch::cuckoo::Cuckoo;
+use super::sketch::{self, CountMin, TDigest, TopK};
 use super::{json, suggestions, timeseries, vectors};
 
 /// The characters of a type's name in its RDB id.

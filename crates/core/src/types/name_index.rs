@@ -1,6 +1,6 @@
 //! A map by the names of a compact value's elements. It exists only while one request executes.
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::listpack::Element;
 
 /// The content of an unused slot. It is beyond the end of `NameIndex::entries`.

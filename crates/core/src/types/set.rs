@@ -2,12 +2,11 @@
 //! member has an expiry, they are packed with their expiries (`set_expiry`). Large ones are a `Dict` whose values are
 //! empty. A set never returns to a smaller encoding.
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::decimal::parse_canonical;
-use crate::storage::dict::Dict;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
-use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value, intset};
+use crate::storage::{ByteRegion, Dict, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value, intset};
 
 use super::set_expiry::{self, ExpiringSet, Member};
 use super::{Limits, PACKED_BYTES_MAX};

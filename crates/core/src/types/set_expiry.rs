@@ -7,10 +7,9 @@
 //!
 //! The members are sorted by expiry, and those without one come last.
 
-use crate::storage::ByteRegion;
-use crate::storage::dict::FieldRef;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
+use crate::storage::{ByteRegion, FieldRef};
 
 const EXPIRY_BYTES: usize = size_of::<i64>();
 /// The stored expiry of a member that does not expire.
@@ -146,7 +145,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     /// The set grows beyond 127 members, where the packed format's header takes a second byte.
     #[test]

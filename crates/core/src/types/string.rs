@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::number::{decimal_len, parse_i64};
-use crate::storage::loan::LentString;
-use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Type, Value, prefetch_spare_capacity};
+use crate::storage::{Encoding, EntryRef, LentString, NewValue, Object, Shared, Type, Value, prefetch_spare_capacity};
 
 /// Strings up to this length are stored inline in their entry. Replies share longer ones instead of copying them.
 pub const INLINE_MAX: usize = 4 * 1024 - 1;

@@ -3,7 +3,7 @@
 use super::hash::{self, HashRef};
 use super::set::{self, SetLimits, SetRef};
 use super::set_expiry::Member;
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::{EntryMut, EntryRef, Type};
 
 /// The expiry of a subkey, or None if there is no such subkey.

@@ -6,9 +6,8 @@ mod matching;
 
 use std::collections::BinaryHeap;
 
-use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
-use crate::storage::mover::{Mover, NodePlace};
-use crate::storage::{EntryRef, Shared, Type};
+use crate::storage::mover::NodePlace;
+use crate::storage::{EntryRef, FieldReader, FieldWriter, ModuleValue, Mover, Shared, Type};
 
 use super::module::{self, ModuleType};
 
@@ -266,7 +265,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn edits(a: &[char], b: &[char]) -> usize {
         let (Some((x, a_rest)), Some((y, b_rest))) = (a.split_first(), b.split_first()) else {

@@ -2,9 +2,8 @@
 
 use russet_timeseries::{Relocator, Series, rdb};
 
-use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
-use crate::storage::mover::{Mover, NodePlace};
-use crate::storage::{EntryRef, Type};
+use crate::storage::mover::NodePlace;
+use crate::storage::{EntryRef, FieldReader, FieldWriter, ModuleValue, Mover, Type};
 
 use super::module::{self, ModuleType};
 

@@ -4,11 +4,10 @@
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
-use crate::storage::zset::Zset;
-use crate::storage::zset::builder::ZsetBuilder;
+use crate::storage::zset::{Zset, ZsetBuilder};
 use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
 use super::{Limits, PACKED_BYTES_MAX};

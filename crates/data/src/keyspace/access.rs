@@ -93,8 +93,7 @@ impl Keyspace {
 mod tests {
     use super::super::KeepTtl;
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::storage::{NewValue, Type};
 
     #[test]

@@ -26,8 +26,7 @@
 use std::collections::BTreeMap;
 
 use super::{AccessPolicy, DbIndex, Keyspace, lru, s3fifo};
-use crate::base::hash::HashSeed;
-use crate::base::time::UnixMillis;
+use crate::base::{HashSeed, UnixMillis};
 use crate::storage::{EntryRef, Table};
 
 /// The size at which a batch is complete. The segment in progress may add to it.
@@ -399,7 +398,7 @@ impl Meaning {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
+    use crate::base::KeyOrder;
     use crate::keyspace::KeepTtl;
     use crate::storage::{NewValue, Type};
 

@@ -1,6 +1,6 @@
 //! Shrinks the keyspace's queues and tables once their content is gone. Their capacity counts as data.
 
-use crate::base::table::Table;
+use crate::base::Table;
 
 use super::Keyspace;
 

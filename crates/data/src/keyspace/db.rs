@@ -1,8 +1,8 @@
 //! One database as commands see it: lookups, which delete expired keys and record accesses, and the few functions that
 //! perform every change.
 
-use crate::storage::{EntryMut, EntryRef, NewValue, Type, Value};
-use crate::storage::{Object, OwnedEntry};
+use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Type, Value};
+use crate::types::string;
 
 use super::cache_stats::Cause;
 use super::event::Vanished;
@@ -511,7 +511,7 @@ impl Db<'_> {
         }
         let mut entry = if entry.read().key() == key { entry } else { entry.with_key(key) };
         entry.edit().set_hot(false);
-        if let Some(plain) = crate::types::string::compressible(entry.read()) {
+        if let Some(plain) = string::compressible(entry.read()) {
             self.keyspace.compression.note_string(self.index, hash, plain);
         }
         self.keyspace.cache_stats.note_insertion(self.index, hash, key, self.keyspace.policy.on_due);
@@ -680,9 +680,7 @@ fn announce_new(events: &mut super::Events, index: DbIndex, key: &[u8], type_: T
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::slot::Slot;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, Slot, UnixMillis};
 
     fn keyspace() -> Keyspace {
         ordered(KeyOrder::ByHash)

@@ -5,9 +5,8 @@
 
 use russet_timeseries::IndexEntry;
 
-use crate::storage::mover::Mover;
-use crate::storage::pass::PassGain;
-use crate::storage::table::defrag::Unfinished;
+use crate::storage::table::Unfinished;
+use crate::storage::{Mover, PassGain};
 
 use super::Keyspace;
 

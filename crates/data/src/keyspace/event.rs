@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-pub use crate::base::notify::Notify;
+pub use crate::base::Notify;
 
 use super::DbIndex;
 

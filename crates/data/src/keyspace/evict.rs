@@ -8,8 +8,7 @@
 
 use super::spared::Spared;
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
-use crate::base::rng::Rng;
-use crate::base::time::UnixMillis;
+use crate::base::{Rng, UnixMillis};
 use crate::config::MaxmemoryPolicy;
 use crate::storage::{EntryRef, Table};
 
@@ -467,8 +466,7 @@ fn sample_expiring<'d>(db: &'d DbState, rng: &mut Rng, count: usize) -> impl Ite
 mod tests {
     use super::super::KeepTtl;
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::storage::{Encoding, NewValue, Type};
 
     fn filled(policy: EvictionPolicy) -> Keyspace {

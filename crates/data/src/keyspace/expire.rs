@@ -5,7 +5,7 @@
 
 use super::db::is_due;
 use super::{Keyspace, OnDue};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 /// `polled_next_due` runs twice in every turn. With more databases in use than this, it returns the time that cron or
 /// the last slice found, so a key with a very short TTL can be deleted one cron interval late.
@@ -106,8 +106,7 @@ impl Keyspace {
 mod tests {
     use super::super::{DbIndex, KeepTtl};
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::storage::{NewValue, Type};
 
     #[test]

@@ -2,7 +2,7 @@
 //! `change_hash` maintains it, as does every function of `Db` that adds or removes an entry. Expired subkeys are deleted
 //! when a command finds them, or incrementally by active expiry.
 
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 use crate::storage::{EntryMut, Type};
 use crate::types::hash::{self, next_field_expiry};
 use crate::types::subkey;

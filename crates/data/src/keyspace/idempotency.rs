@@ -93,8 +93,7 @@ pub fn free_idempotency_records(keyspace: &mut Keyspace) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::keyspace::DbIndex;
     use crate::storage::stream::{Additions, StreamId};
 

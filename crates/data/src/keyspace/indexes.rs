@@ -8,12 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::base::hash::KeyOrder;
-use crate::base::slot::{SLOTS, Slot};
-use crate::search::Budget;
+use crate::base::{KeyOrder, SLOTS, Slot};
 use crate::search::catalog::{self, Catalog, Stamp};
-use crate::search::index::{DocId, Index};
 use crate::search::schema::{Definition, Schema};
+use crate::search::{Budget, DocId, Index};
 
 use super::{DbIndex, Events, Keyspace, OnDue};
 

@@ -9,8 +9,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
+use crate::base::Texts;
 use crate::base::glob::{self, Case};
-use crate::base::texts::Texts;
 use crate::storage::{EntryRef, Table};
 
 use super::db::is_due;

@@ -5,8 +5,7 @@ use russet_timeseries::{LabelIndex, Labels, Series};
 
 use super::Db;
 use crate::storage::{EntryMut, EntryRef, Type};
-use crate::types::module;
-use crate::types::timeseries::read_series;
+use crate::types::{module, read_series};
 
 #[derive(Default)]
 pub(super) struct SeriesAndSuggestions {

@@ -5,11 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::base::account::{Account, Charge, Ledger};
-use crate::base::contain::contain_panic;
-use crate::base::hash::HashSeed;
-use crate::storage::arena::flush_thread_cache;
-use crate::storage::{EntryRef, Object, OwnedEntry, Value, alloc};
+use crate::base::{Account, Charge, HashSeed, Ledger, contain_panic};
+use crate::storage::{EntryRef, Object, OwnedEntry, Value, alloc, flush_thread_cache};
 
 use super::DbState;
 use super::retention::Retention;

@@ -10,10 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use super::{Db, DbIndex, Events, Keyspace};
-use crate::base::hash::{KeyHasher, SLOT_BITS};
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
+use crate::base::{KeyHasher, MonoTime, SLOT_BITS, Slot};
 use crate::storage::{EntryRef, OwnedEntry};
+use crate::types::string;
 
 /// The approximate memory of a record and its deadline in B-trees of average load, excluding the key.
 const RECORD_BYTES: usize = 160;
@@ -368,7 +367,7 @@ impl Record {
         let value_bytes = match &self.state {
             State::Stale { entry, .. } => {
                 let entry = entry.read();
-                entry.allocated_bytes().max(entry.key().len() + crate::types::string::len(entry))
+                entry.allocated_bytes().max(entry.key().len() + string::len(entry))
             }
             _ => 0,
         };

@@ -1,6 +1,6 @@
 //! Inserts keys from a file or a master into their databases. Another thread has already built their entries.
 
-use crate::storage::{OwnedEntry, Table, Type};
+use crate::storage::{OwnedEntry, Table, Type, prefetch};
 use crate::types::{module, stream};
 
 use super::state::Expiries;
@@ -96,7 +96,7 @@ impl Keyspace {
         self.has_arrays |= entry.read().value_type() == Type::Array;
         if entry.read().value_type() == Type::CountMin {
             self.features.has_sized_cells |=
-                module::value(entry.read()).is_some_and(crate::types::sketch::count_min::has_sized_cells);
+                module::value(entry.read()).is_some_and(crate::types::sketch::has_sized_cells);
         }
         if entry.read().value_type() == Type::Stream {
             self.has_stream_extras |= stream::read(entry.read()).is_some_and(stream::has_extras);
@@ -111,7 +111,7 @@ impl Keyspace {
         let mut keys = keys.into_iter();
         while let Some(key) = keys.next() {
             if let Some(LoadedKey { db, hash, entry, .. }) = keys.as_slice().get(AHEAD) {
-                crate::storage::prefetch::prefetch(std::ptr::without_provenance(entry.read().address()));
+                prefetch::prefetch(std::ptr::without_provenance(entry.read().address()));
                 self.dbs[usize::from(db.0)].table().prefetch_bucket(self.hash_in(*db, *hash));
             }
             let db = key.db;

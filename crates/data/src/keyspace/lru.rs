@@ -7,8 +7,7 @@
 //! An access time in the future means that the clock was set back since, not that the bits wrapped around: otherwise
 //! the keys in use would be evicted first. Both clocks reserve the last day of their range to detect this.
 
-use crate::base::rng::Rng;
-use crate::base::time::UnixMillis;
+use crate::base::{Rng, UnixMillis};
 
 use super::{KeyspacePolicy, s3fifo};
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::storage::{EntryCopies, EntryCopy, EntryRef, Value, alloc};
 
 use super::DbIndex;

@@ -3,9 +3,7 @@
 //! known.
 
 use super::{DbIndex, DbState, Keyspace};
-use crate::base::hash::{KeyHasher, KeyOrder};
-use crate::base::pinned::PinnedDatabases;
-use crate::base::slot::Slot;
+use crate::base::{KeyHasher, KeyOrder, PinnedDatabases, Slot};
 
 impl Keyspace {
     /// Applies `cluster-pinned-databases`. The keyspace must be ordered by slot.

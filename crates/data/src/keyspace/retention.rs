@@ -12,8 +12,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use crate::base::account::{Account, Charge, Ledger};
-use crate::base::hash::HashSeed;
+use crate::base::{Account, Charge, HashSeed, Ledger};
 use crate::storage::{Object, Shared, alloc};
 
 /// Keys whose holds have all been dropped are pruned only once at least this many keys are tracked.

@@ -14,7 +14,7 @@
 
 use super::evict::{Candidate, offer};
 use super::{AccessPolicy, DbIndex, Keyspace, KeyspacePolicy, footprint, lru};
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 
 const USES: u32 = 3;
 const MAIN: u32 = 4;
@@ -38,7 +38,7 @@ struct Clock {
 
 /// The state of both queues, apart from the access bits of their keys.
 #[derive(Debug, Default)]
-pub struct Queues {
+pub(crate) struct Queues {
     small: Clock,
     main: Clock,
     /// The number of keys that enter a queue per clock tick, minus one.
@@ -255,8 +255,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::rng::Rng;
+    use crate::base::{KeyOrder, Rng};
     use crate::keyspace::KeepTtl;
     use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
     use crate::storage::{NewValue, Type};

@@ -10,11 +10,9 @@ use super::retention::Retention;
 use super::snapshot::{SnapshotState, SnapshotStep};
 use super::state::Keys;
 use super::{DbIndex, Keyspace, OnDue};
-use crate::base::account::Account;
-use crate::base::hash::KeyHasher;
-use crate::base::slot::Slot;
+use crate::base::{Account, KeyHasher, Slot};
 use crate::storage::EntryRef;
-use crate::storage::table::slots::first_hash_of;
+use crate::storage::table::first_hash_of;
 
 /// A scan step stops after this many bytes of entries, even in the middle of a segment.
 const STEP_BYTES: usize = 256 * 1024;
@@ -135,8 +133,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::rng::Rng;
+    use crate::base::{KeyOrder, Rng};
     use crate::keyspace::KeepTtl;
     use crate::storage::{NewValue, Type, Value};
 

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{DbIndex, DbState, Freeing, Keyspace};
-use crate::base::hash::KeyHasher;
-use crate::base::slot::Slot;
+use crate::base::{KeyHasher, Slot};
 
 /// The keys of one slot import.
 struct Arrival {
@@ -146,8 +145,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::keyspace::{KeepTtl, SnapshotStep};
     use crate::storage::{NewValue, Type};
 

@@ -4,7 +4,7 @@
 use super::cache_stats::Cause;
 use super::event::Vanished;
 use super::{DbIndex, DbState, Freeing, Keyspace, Notify};
-use crate::base::slot::Slot;
+use crate::base::Slot;
 
 /// Number of keys that are listed and deleted at a time.
 const FLUSH_KEYS: usize = 256;
@@ -69,8 +69,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::time::UnixMillis;
+    use crate::base::{KeyOrder, UnixMillis};
     use crate::keyspace::KeepTtl;
     use crate::storage::{NewValue, Type};
 

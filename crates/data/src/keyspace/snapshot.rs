@@ -13,8 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::base::account::{Account, Charge};
-use crate::base::pinned::PinnedDatabases;
+use crate::base::{Account, Charge, PinnedDatabases};
 
 use super::key_scan::KeyScans;
 pub use super::piece::SnapshotPiece;

@@ -9,16 +9,12 @@ use russet_timeseries::IndexEntry;
 
 use super::idempotency::IdempotentStreams;
 use super::labels::SeriesAndSuggestions;
-use crate::base::hash::KeyHasher;
-use crate::base::slot::Slot;
-use crate::base::time::UnixMillis;
-use crate::storage::arena::flush_thread_cache;
-use crate::storage::expiry::ExpiryIndex;
-use crate::storage::mover::Mover;
+use crate::base::{KeyHasher, Slot, UnixMillis};
 use crate::storage::stream::Stream;
-use crate::storage::table::defrag::Unfinished;
-use crate::storage::table::{self, prefix_of_hash};
-use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table, Type, Value};
+use crate::storage::table::{self, Unfinished, prefix_of_hash};
+use crate::storage::{
+    EntryMut, EntryRef, ExpiryIndex, Mover, NewValue, Object, OwnedEntry, Table, Type, Value, flush_thread_cache,
+};
 use crate::types::hash::next_field_expiry;
 
 /// One database.

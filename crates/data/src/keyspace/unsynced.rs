@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::commit::CommitEpoch;
-use crate::base::table::Table;
+use crate::base::{CommitEpoch, Table};
 
 /// A hash value that stands for all function libraries, which are tracked like a single key.
 const LIBRARIES: u64 = u64::MAX;
@@ -179,7 +178,7 @@ mod tests {
 
     #[test]
     fn colliding_hashes_keep_their_own_epochs() {
-        let (mut rng, mut unsynced, mut model) = (crate::base::rng::Rng::new(1), Unsynced::default(), BTreeMap::new());
+        let (mut rng, mut unsynced, mut model) = (crate::base::Rng::new(1), Unsynced::default(), BTreeMap::new());
         unsynced.set_active(true, CommitEpoch(1));
         for epoch in 1..40 {
             let hashes: Vec<u64> = (0..1500).map(|_| rng.below(20_000)).collect();

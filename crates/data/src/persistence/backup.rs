@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// The stage of a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,18 +6,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, parent, read_all};
-use crate::base::hash::HashSeed;
-use crate::base::time::UnixMillis;
+use crate::base::{HashSeed, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{AccessPolicy, Keyspace, KeyspacePolicy, SnapshotSize, SnapshotStep};
-use crate::storage::module::Fidelity;
+use crate::storage::Fidelity;
 
-use super::aof::loader::FileToLoad;
-use super::aof::manifest::{Manifest, path_of};
-use super::rdb::build::BuildLimits;
+use super::aof::{FileToLoad, Manifest, path_of};
 use super::rdb::encode::{Compression, Form};
-use super::rdb::load::{LoadError, LoadOptions, LoadReport};
-use super::rdb::writer::{AccessNote, RdbOptions};
+use super::rdb::{AccessNote, BuildLimits, LoadError, LoadOptions, LoadReport, RdbOptions};
 use super::snapshot::PieceSink;
 
 /// Bytes that are read to detect a file's format.

@@ -6,15 +6,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 
 use crate::base::job::{CpuClock, Job, Progress, Sleep, Wait, Wake};
-use crate::keyspace::DbIndex;
-use crate::keyspace::load::LoadedKey;
+use crate::keyspace::{DbIndex, LoadedKey};
 use crate::search::catalog::Catalog;
-use crate::storage::{Table, alloc};
-use crate::types::compression::Codec;
+use crate::storage::{Table, alloc, use_data_arena};
+use crate::types::Codec;
 
-use super::aof::loader::FileToLoad;
-use super::aof::reader::CommandBatch;
-use super::rdb::load::{Item, LoadError, LoadReport, RdbLoader};
+use super::aof::{CommandBatch, FileToLoad};
+use super::rdb::{Item, LoadError, LoadReport, RdbLoader};
 use super::workers::{Pending, Workers};
 
 /// The maximum number of keys per batch.
@@ -124,7 +122,7 @@ impl RdbSource {
         while self.pending.len() < workers.pending_max() {
             let Some(mut part) = self.loader.split_off(BATCH_KEYS, BATCH_BYTES / 2) else { return false };
             self.pending.push_back(workers.submit(move || {
-                crate::storage::arena::use_data_arena();
+                use_data_arena();
                 let mut keys = Vec::with_capacity(BATCH_KEYS + 1);
                 while let Some(Item::Key(key)) = part.next_item()? {
                     keys.push(key);
@@ -320,7 +318,7 @@ impl LoadJob {
 impl Job for LoadJob {
     fn run(&mut self, wait: Wait) -> Progress {
         if wait == Wait::Block {
-            crate::storage::arena::use_data_arena();
+            use_data_arena();
         }
         loop {
             let loaded = match self.unsent.take() {

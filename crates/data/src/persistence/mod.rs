@@ -3,21 +3,28 @@
 //! `node`, and by `commands` (DUMP, RESTORE).
 
 pub mod aof;
-pub mod backup;
+mod backup;
 mod call_count;
 pub mod claims;
 pub mod convert;
 pub mod last_run;
-pub mod load;
-pub mod pace;
+mod load;
+mod pace;
 pub mod pinned;
 pub mod rdb;
-pub mod reserve;
-pub mod slot_stream;
-pub mod snapshot;
-pub mod state;
-pub mod state_file;
-pub mod workers;
+mod reserve;
+mod slot_stream;
+mod snapshot;
+mod state;
+mod state_file;
+mod workers;
 
-pub use backup::Backup;
-pub use state::Persistence;
+pub use backup::{Backup, BackupState};
+pub use load::{CompressingSource, Head, LoadSource, Loaded, Loading, RdbSource};
+pub use pace::Pace;
+pub use reserve::{Reserves, StateKind};
+pub use slot_stream::{Encoded, SlotStream};
+pub use snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
+pub use state::{LoadedAside, LoadedFrom, LoadingState, Persistence, Purpose, RecordedRun, Running};
+pub use state_file::StateFile;
+pub use workers::Workers;

@@ -3,7 +3,7 @@
 //! An RDB file has an AUX field, unless no database is pinned. An AOF has annotations such as `#PINNED:1 2`. The last
 //! record applies to all keys, because every process has checked the earlier keys before it appended to the AOF.
 
-use crate::base::pinned::PinnedDatabases;
+use crate::base::PinnedDatabases;
 
 pub(super) const AUX_FIELD: &str = "pinned-databases";
 const PREFIX: &str = "#PINNED:";

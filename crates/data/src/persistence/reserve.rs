@@ -20,9 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::disk::{Disk, Readers, append_all, parent, reason};
-use crate::base::log;
-use crate::base::rng::Rng;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, Rng, log};
 
 /// The allocation unit of the usual file systems.
 const BLOCK_BYTES: u64 = 4096;

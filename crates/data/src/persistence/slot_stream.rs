@@ -4,13 +4,13 @@
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
-use crate::base::account::{Account, Charge, Ledger};
 use crate::base::job::{Job, Progress, Received, Sleep, Wait, Wake, receive};
+use crate::base::{Account, Charge, Ledger};
 use crate::keyspace::SnapshotPiece;
 use crate::storage::alloc;
 
-use super::aof::rewrite::CommandSink;
-use super::rdb::writer::ByteSink;
+use super::aof::CommandSink;
+use super::rdb::ByteSink;
 use super::snapshot::write_charged;
 
 enum Request {
@@ -191,8 +191,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::hash::KeyOrder;
-    use crate::base::slot::Slot;
+    use crate::base::{KeyOrder, Slot};
     use crate::keyspace::{DbIndex, KeepTtl, Keyspace};
     use crate::storage::{NewValue, Type};
 

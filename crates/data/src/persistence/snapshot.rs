@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::account::Charge;
+use crate::base::Charge;
 use crate::base::disk::reason;
 use crate::base::job::{Job, Progress, Received, Sleep, Urgency, Wait, Wake, receive};
 use crate::keyspace::SnapshotPiece;

@@ -2,13 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::base::time::{MonoTime, Now, UnixMillis};
+use crate::base::{MonoTime, Now, UnixMillis};
 use crate::config::SavePoints;
-use crate::keyspace::load::OnExisting;
-use crate::keyspace::{AccessPolicy, Aside, DbIndex};
+use crate::keyspace::{AccessPolicy, Aside, DbIndex, OnExisting};
 
-use super::aof::reader::CommandBatch;
-use super::aof::{Aof, Trust};
+use super::aof::{Aof, CommandBatch, Trust};
 use super::backup::Backup;
 use super::claims::Claims;
 use super::last_run::{LastRun, Record, Run, RunFiles};

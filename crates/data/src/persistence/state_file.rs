@@ -7,12 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::base::contain::contain_panic;
 use crate::base::disk::{Disk, Readers, append_all, parent, reason};
-use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{Host, MonoTime, contain_panic, log};
 
 use super::call_count::CallCount;
 use super::reserve::{Reserve, Reserves, StateKind};

@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn short_decimals_are_read_exactly() {
-        let mut rng = crate::base::rng::Rng::new(3);
+        let mut rng = crate::base::Rng::new(3);
         for _ in 0..20_000 {
             let digits = 1 + rng.below(14) as u32;
             let mut text = rng.below(10u64.pow(digits)).to_string();

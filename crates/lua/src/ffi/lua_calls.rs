@@ -12,8 +12,8 @@ use mlua::{Function, Lua, Result, Table, Value, ffi};
 use super::lua_lists::{self, List};
 use super::lua_sandbox::{russet_lua_clear, russet_lua_reserve};
 use super::machine::{self, Exchange};
+use crate::base::Texts;
 use crate::base::number::{format_shortest, parse_i64};
-use crate::base::texts::Texts;
 
 /// The maximum size of the arguments on the fast path.
 const USUAL_BYTES: usize = 64 << 10;

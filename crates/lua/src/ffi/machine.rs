@@ -7,7 +7,7 @@ use std::ptr::NonNull;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
-use crate::base::texts::Texts;
+use crate::base::Texts;
 
 /// A stackful coroutine (see the module documentation). Inputs and outputs may cross threads; all other values stay on
 /// the coroutine's stack.

@@ -13,7 +13,9 @@ pub(crate) mod lua_msgpack;
 pub(super) mod lua_msgpack_pack;
 pub(super) mod lua_sandbox;
 pub(crate) mod lua_tables;
-pub mod machine;
+pub(crate) mod machine;
+
+pub use machine::Exchange;
 
 // Compiled by russet-native. The whole archive is linked because mlua, which calls it, follows this crate on the
 // linker's command line.

@@ -1,7 +1,7 @@
 //! The isolation of the scripts that share a Lua state.
 
 use super::{End, Engine, Kind, Random, Run, Slot, Step, Versions};
-use crate::base::texts::Texts;
+use crate::base::Texts;
 use crate::resp::Proto;
 
 const WALK: &str = include_str!("walk.lua");

@@ -3,8 +3,7 @@
 
 use std::path::Path;
 
-use crate::acl::roles::role_text;
-use crate::acl::{self, DEFAULT_USER, catalog, file};
+use crate::acl::{self, DEFAULT_USER, catalog, file, role_text};
 use crate::base::disk::Readers;
 use crate::base::number::format_f64;
 use crate::base::shown::shown;

@@ -1,7 +1,6 @@
 //! The part of a reply that describes the permissions of a user or a role.
 
-use crate::acl::User;
-use crate::acl::selector::Selector;
+use crate::acl::{Selector, User};
 use crate::resp::Reply;
 
 /// The number of map entries that `write_permissions` writes.

@@ -7,17 +7,15 @@ use std::ops::Range;
 use crate::base::number::parse_i64;
 use crate::commands::store_empty_result;
 use crate::keyspace::{KeepTtl, Notify};
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::headroom::Headroom;
-use crate::storage::{EntryRef, Shared, Type};
+use crate::storage::{EntryRef, Headroom, Shared, Type};
 use crate::types::bit_operation::{self, Operation};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
-use crate::types::string;
-use crate::types::string_edit::change_ranges;
+use crate::types::{change_ranges, string};
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] =

@@ -4,25 +4,26 @@ use std::collections::BTreeMap;
 
 use std::rc::Rc;
 
+use crate::base::log;
 use crate::config::RdbVersionCheck;
-use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
-use crate::persistence::rdb::build::{BuildLimits, Head};
+use crate::keyspace::{Notify, restored_bits};
 use crate::persistence::rdb::encode::dump_for_redis_7_0;
-use crate::persistence::rdb::redis_8_12::{is_intact_payload, is_newer_payload};
-use crate::persistence::rdb::{VERSION_VALKEY, code, decode, encode, module, sliced_dump, version_of};
-use crate::replication::features::Feature;
-use crate::resp::CommandError;
-use crate::resp::spelling::TEMPLATE_RESTORE;
+use crate::persistence::rdb::{
+    BuildLimits, Head, VERSION_VALKEY, code, decode, encode, is_intact_payload, is_newer_payload, module, sliced_dump,
+    version_of,
+};
+use crate::replication::Feature;
+use crate::resp::{CommandError, TEMPLATE_RESTORE};
 use crate::spec::*;
 use crate::state::context::{self, Args};
-use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::module::TOO_LARGE;
-use crate::storage::{EntryRef, Object, OwnedEntry, Type, Value};
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Header, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step,
+};
+use crate::storage::{EntryRef, Object, OwnedEntry, TOO_LARGE, Type, Value};
 use crate::types::hash::{HashRef, next_field_expiry};
-use crate::types::hash_template::restore_template;
-use crate::types::sketch::count_min::has_sized_cells;
+use crate::types::restore_template;
+use crate::types::sketch::has_sized_cells;
 
 use super::array::ARRAYS;
 use super::sketch::MemoryLimit;
@@ -315,12 +316,12 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let mut limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
     limits.paged_bytes_max = MemoryLimit::of(cx).budget(0).0;
-    let head = Head { key, expire, lru: crate::keyspace::adaptive::restored_bits(&mut cx.db, key, options.access) };
+    let head = Head { key, expire, lru: restored_bits(&mut cx.db, key, options.access) };
     let mut entry = decode::payload(payload, head, &limits).map_err(|bad| {
         if bad.what == TOO_LARGE {
             return CommandError::coded("OOM the restored value would exceed the available memory");
         }
-        crate::base::log::warning(&format!("RESTORE: integrity check failed: {bad}"));
+        log::warning(&format!("RESTORE: integrity check failed: {bad}"));
         CommandError::err("Bad data format")
     })?;
     if cx.argv[0] == TEMPLATE_RESTORE {

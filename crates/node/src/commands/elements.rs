@@ -3,16 +3,13 @@
 use std::fmt::{self, Debug};
 
 use crate::base::glob::{self, Case};
-use crate::base::number;
-use crate::base::rng::Rng;
-use crate::base::texts::Texts;
-use crate::keyspace::lazyfree::{Bin, KeptEntry};
+use crate::base::{Rng, Texts, number};
+use crate::keyspace::{Bin, KeptEntry};
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::spec::Group;
-use crate::state::DataContext;
 use crate::state::context::{Args, integer};
-use crate::state::scan_cursor::parse_scan_cursor;
+use crate::state::{DataContext, parse_scan_cursor};
 use crate::storage::listpack::Element;
 use crate::storage::{EntryRef, OwnedEntry, Value};
 use crate::types::Limits;

@@ -4,8 +4,7 @@ use smallvec::SmallVec;
 
 use std::ops::Bound;
 
-use crate::base::number;
-use crate::base::partial_sort::sort_range;
+use crate::base::{number, sort_range};
 use crate::commands::elements::reply_double;
 use crate::commands::zset::range::store_sorted;
 use crate::commands::zset::{AddFlags, add, lookup};
@@ -13,11 +12,8 @@ use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::types::geo::{Point, Shape};
-use crate::types::geo_circle::Circle;
-use crate::types::geo_polygon::Polygon;
-use crate::types::lookup::Lookup;
 use crate::types::zset::{Direction, ZsetRef, compare};
+use crate::types::{Circle, Lookup, Point, Polygon, Shape};
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] = &[

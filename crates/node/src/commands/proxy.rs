@@ -2,9 +2,9 @@
 
 use super::cluster::scan;
 use super::scripting::compile;
+use crate::base::Slot;
 use crate::base::number::parse_u64;
 use crate::base::shown::shown;
-use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Stay;

@@ -1,12 +1,12 @@
 //! Publish and subscribe: messages to the subscribers of a channel, a pattern or a shard channel.
 
-use crate::base::commit::CommitEpoch;
+use crate::base::CommitEpoch;
 use crate::base::glob::{self, Case};
 use crate::cluster::wire;
 use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
-use crate::service::memory::accumulation::check_client_state;
+use crate::service::memory::check_client_state;
 use crate::spec::*;
 use crate::state::client::messages;
 use crate::state::proxy::{handlers, is_relayed};

@@ -1,21 +1,17 @@
 //! Replication commands: REPLICAOF, ROLE, and the protocol between master and replica (REPLCONF, PSYNC, SYNC).
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
 use crate::base::number::parse_i64;
-use crate::base::pinned::PinnedDatabases;
-use crate::replication::compression;
-use crate::replication::failover::{Failover, Target};
+use crate::base::{PinnedDatabases, ReplOffset, log};
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;
 use crate::replication::sync_replication::wire::Introduction;
+use crate::replication::{Failover, Target, compression};
 use crate::resp::CommandError;
-use crate::service::event::Event;
 use crate::service::replication::{
-    ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica, stale_master,
+    ReplicationContext, access_hints, dual_channel, failover, in_sync, lost_data, master, replica, stale_master,
 };
 use crate::service::sync_replication::SyncContext;
-use crate::service::{commit, pinned, sync_replication};
+use crate::service::{Event, commit, last_run, pinned, sync_replication};
 use crate::spec::*;
 use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, config_rewrite, context};
 
@@ -256,7 +252,7 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
             b"sync-shard" => sync_replication::master::check_shard(cx.server, cx.client, value)?,
             b"access-ack" if is_replica => {
-                crate::service::replication::access_hints::handle_ack(cx.server, cx.client);
+                access_hints::handle_ack(cx.server, cx.client);
                 return Ok(Outcome::Done);
             }
             b"getack" => return Ok(Outcome::Done),
@@ -430,7 +426,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }
-    crate::service::replication::older_replicas::check_sync(cx.server, cx.client)?;
+    crate::service::replication::check_sync(cx.server, cx.client)?;
     context::integer(cx.argv[2]).inspect_err(|_| {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
@@ -444,7 +440,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.simple(&line);
     }
     // From now on the replica can confirm writes, so a crash must find it in the record.
-    crate::service::last_run::update(cx.server);
+    last_run::update(cx.server);
     Ok(Outcome::Done)
 }
 
@@ -494,7 +490,7 @@ fn sync(cx: &mut ServerContext<'_>) -> CommandResult {
         // A client that has announced PSYNC2 is a server whose PSYNC has failed. Other clients of SYNC are tools.
         let is_server = cx.server.replication.replicas.get(cx.client.0).is_some_and(|replica| replica.capa_psync2);
         if is_server {
-            crate::service::replication::older_replicas::check_sync(cx.server, cx.client)?;
+            crate::service::replication::check_sync(cx.server, cx.client)?;
         }
         master::begin_old_sync(cx.server, index);
     }

@@ -1,15 +1,13 @@
 //! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
-use crate::base::number;
-use crate::base::time::UnixMillis;
+use crate::base::{UnixMillis, number};
 use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue};
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::state::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;
-use crate::types::lookup::{Expiries, Lookup};
-use crate::types::{hash, subkey};
+use crate::types::{Expiries, Lookup, hash, subkey};
 
 /// The subkeys of one type, and the names of their commands and events.
 pub(super) struct Subkeys {

@@ -2,14 +2,13 @@
 
 use crate::base::number::{format_f64, parse_f64, parse_i64};
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
-use crate::types::module;
-use crate::types::suggestions::Suggestions;
+use crate::types::{Suggestions, module};
 
 pub(super) const COMMANDS: &[Command] = &[FT_SUGADD, FT_SUGDEL, FT_SUGGET, FT_SUGLEN];
 

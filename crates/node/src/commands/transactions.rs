@@ -2,10 +2,9 @@
 
 use super::string::condition::Condition;
 use crate::resp::CommandError;
-use crate::service::memory::accumulation::check_client_state;
+use crate::service::memory::check_client_state;
 use crate::spec::*;
-use crate::state::client::watch::Watched;
-use crate::state::client::{tracking, transaction};
+use crate::state::client::{Watched, tracking, transaction};
 use crate::state::exec_conditions::ExecCondition;
 use crate::state::{
     ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext, exec_conditions,

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::rng::Rng;
-use crate::base::time::UnixMillis;
-use crate::keyspace::db::is_due;
-use crate::storage::dict::FieldRef;
+use crate::base::{Rng, UnixMillis};
+use crate::keyspace::is_due;
 use crate::storage::listpack::Element;
-use crate::storage::{EntryRef, Object, OwnedEntry, Value};
+use crate::storage::{EntryRef, FieldRef, Object, OwnedEntry, Value};
 use crate::types::hash::{next_field_expiry, pop_due};
 use crate::types::set::SetRef;
 use crate::types::subkey;

@@ -3,11 +3,10 @@
 
 use std::path::Path;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
-use crate::persistence::reserve::StateKind;
-use crate::service::cluster::failback::failback_facts;
-use crate::service::cluster::{handle_event, readiness, reconnect};
+use crate::persistence::StateKind;
+use crate::service::cluster::{failback_facts, handle_event, readiness, reconnect};
 use crate::service::disk_stall;
 use crate::service::replication::replica;
 use crate::service::sync_replication::{SyncContext, voting};
@@ -15,7 +14,7 @@ use crate::state::client::wake;
 use crate::state::{Action, ClientIndex, PauseCause, Server, slot_transfer};
 
 use super::Node;
-use crate::service::cluster::nodes_conf::NodesConf;
+use crate::service::cluster::NodesConf;
 
 impl Node {
     /// Joins the cluster that nodes.conf describes, or starts a new one.
@@ -235,7 +234,7 @@ impl Node {
             Event::Replicate { host, port, has_moved: false } => replica::follow(server, host, *port),
             Event::Replicate { host, port, has_moved: true } => replica::follow_moved(server, host, *port),
             Event::Promoted => {
-                crate::service::replication::replica::apply_held(server);
+                replica::apply_held(server);
                 replica::promote(server);
                 self.pause_writes_until_saved();
             }

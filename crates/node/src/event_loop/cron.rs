@@ -1,18 +1,19 @@
 //! Background work: deleting expired keys, closing idle clients, sampling rates and enforcing memory limits.
 
-use crate::base::account::{Account, Charge};
-use crate::base::table::{SHRINK_INTERVAL_US, Table};
-use crate::base::time::{MonoTime, Now};
-use crate::dispatch::{backpressure, memory};
-use crate::keyspace::OnDue;
-use crate::keyspace::size_histograms::SizeHistograms;
+use crate::base::{Account, Charge, MonoTime, Now, SHRINK_INTERVAL_US, Table};
+use crate::dispatch::{backpressure, deliver, memory};
+use crate::keyspace::{
+    OnDue, SizeHistograms, cache_stats, free_idempotency_records, maintain_adaptive, shrink_keyspace_tables,
+};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::memory::uploads;
 use crate::service::replication::replica::expire::{expire_own_keys, has_own_expired_keys};
-use crate::service::replication::{master, replica};
+use crate::service::replication::{access_hints, master, replica, stale_master};
 use crate::service::slot_migration::export;
-use crate::service::{PersistenceContext, aof, search, shutdown, snapshot, sync_replication, task};
+use crate::service::{
+    PersistenceContext, aof, last_run, log_progress, reserves, search, shutdown, snapshot, sync_replication, task,
+};
 use crate::state::client::tracking;
 use crate::state::metrics::history;
 use crate::state::{ClientFlags, ClientIndex, Server};
@@ -247,7 +248,7 @@ impl Node {
             return;
         }
         if let Some(last) = self.cron.last.replace(now.mono) {
-            crate::service::progress::log_progress(&self.server, last);
+            log_progress(&self.server, last);
         }
         let server = &mut self.server;
         if cfg!(debug_assertions) || server.debug.checks_invariants {
@@ -286,10 +287,10 @@ impl Node {
             settle(server);
         }
         server.keyspace.forget_empty_databases();
-        crate::keyspace::adaptive::maintain_adaptive(&mut server.keyspace);
-        crate::keyspace::capacity::shrink_keyspace_tables(&mut server.keyspace);
+        maintain_adaptive(&mut server.keyspace);
+        shrink_keyspace_tables(&mut server.keyspace);
         if server.debug.active_expire {
-            crate::keyspace::idempotency::free_idempotency_records(&mut server.keyspace);
+            free_idempotency_records(&mut server.keyspace);
         }
         for engine in [&mut server.scripting.eval, &mut server.scripting.functions].into_iter().flatten() {
             engine.collect_if_idle();
@@ -297,23 +298,23 @@ impl Node {
         server.keyspace.compression.cron(now.mono);
         history::cron(server);
         server.with_size_histograms(SizeHistograms::advance);
-        let limit = crate::dispatch::memory::cache_limit(server);
-        crate::keyspace::cache_stats::cron(&mut server.keyspace, limit);
+        let limit = memory::cache_limit(server);
+        cache_stats::cron(&mut server.keyspace, limit);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
-        crate::state::client::tracking::sweep(&mut self.server);
+        tracking::sweep(&mut self.server);
         if now.mono >= self.cron.shrink_at {
             self.shrink_tables();
         }
         snapshot::cron(&mut self.server);
         aof::cron(&mut self.server);
         backup::cron(&mut PersistenceContext::of(&mut self.server));
-        crate::service::replication::stale_master::advance(&mut self.server);
-        crate::service::last_run::update(&mut self.server);
-        crate::service::reserves::cron(&mut self.server);
+        stale_master::advance(&mut self.server);
+        last_run::update(&mut self.server);
+        reserves::cron(&mut self.server);
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
-        crate::service::replication::access_hints::cron(&mut self.server);
+        access_hints::cron(&mut self.server);
         self.failback_cron();
         migrate::cron(&mut self.server);
         repair::cron(&mut self.server);
@@ -326,7 +327,7 @@ impl Node {
 
     /// Releases the unused capacity of the node's tables and queues, and charges the rest as working memory.
     fn shrink_tables(&mut self) {
-        let bytes = crate::state::capacity::shrink_tables(&mut self.server)
+        let bytes = crate::state::shrink_tables(&mut self.server)
             + self.batch.shrink_buffers()
             + self.scheduler.shrink_buffers();
         self.cron.table_charge = Some(self.server.keyspace.ledger().charge(Account::Connections, bytes));
@@ -344,7 +345,7 @@ impl Node {
             let server = &mut self.server;
             let Some(index) = server.clients.next_index_after(self.cron.last_client) else { return };
             self.cron.last_client = index;
-            crate::dispatch::deliver::check_output_limit(server, index);
+            deliver::check_output_limit(server, index);
             memory::count_client(&mut server.clients, &mut server.memory.client_memory, index);
             backpressure::note_output_sent(server, index);
             let Some(client) = server.clients.at(index) else { continue };

@@ -7,11 +7,11 @@ use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
 use crate::pubsub::Kind;
 use crate::service::commit;
+use crate::service::memory::uploads;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::import;
 use crate::state::client::tracking;
-use crate::state::overload::Lane;
-use crate::state::{ClientFlags, ClientId, ClientIndex};
+use crate::state::{ClientFlags, ClientId, ClientIndex, Lane};
 
 /// A rate-limited user with this many waiting clients is treated as overloaded. Otherwise clients that have closed
 /// their connection but still have queued requests would fill `maxclients`.
@@ -68,7 +68,7 @@ impl Node {
         }
         unblock::forget_blocked(server, id);
         transaction::discard(server, index);
-        crate::service::memory::uploads::end(server, index);
+        uploads::end(server, index);
         tracking::leave(server, id);
         memory::forget_memory(&mut server.clients, &mut server.memory.client_memory, id);
         let event = master::forget(&mut ReplicationContext::of(server), id);

@@ -4,11 +4,11 @@
 
 use smallvec::SmallVec;
 
-use crate::base::table::Table;
+use crate::base::{Table, log};
 use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, oversized, unblock};
-use crate::resp::parser::{ArgAt, RequestLimits, Status};
-use crate::resp::{Parser, ProtocolError};
+use crate::resp::{ArgAt, Parser, ProtocolError, RequestLimits, Status};
 use crate::service::memory::uploads;
+use crate::service::replication::replica;
 use crate::service::shutdown;
 use crate::service::slot_migration::import;
 use crate::state::client::{Partial, wake};
@@ -728,7 +728,7 @@ impl Node {
             session.protocol_error = Some(error.to_string());
             return;
         }
-        crate::dispatch::write_error(&mut self.server, index, &error.to_string());
+        dispatch::write_error(&mut self.server, index, &error.to_string());
         self.server.close_client(id, true);
     }
 
@@ -782,7 +782,7 @@ impl Node {
         {
             return true;
         }
-        crate::base::log::warning(&format!(
+        log::warning(&format!(
             "Closing client that reached max query buffer length: {} qbuf={query}",
             client.log_identity()
         ));
@@ -808,7 +808,7 @@ pub(super) const fn stopped() -> ClientFlags {
 #[inline(always)]
 fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
     if server.is_replica() {
-        crate::service::replication::replica::before_request(server, index, argv[0]);
+        replica::before_request(server, index, argv[0]);
     }
     match dispatch::execute_request(server, index, argv, bigs) {
         Dispatched::Done(flow) => return flow,

@@ -3,8 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::base::link::{LinkEnd, LinkId, LinkOwner};
-use crate::base::time::Now;
+use crate::base::{LinkEnd, LinkId, LinkOwner, Now};
 use crate::cluster::Cluster;
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;

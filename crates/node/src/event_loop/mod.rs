@@ -23,15 +23,10 @@ pub use turn::{Turn, TurnStep};
 use std::net::SocketAddr;
 
 use crate::acl::{Acl, DEFAULT_USER};
-use crate::base::hash::KeyOrder;
-use crate::base::host::Host;
-use crate::base::rng::Rng;
-use crate::base::time::{MonoTime, Now};
-use crate::base::{log, sha};
+use crate::base::{Host, KeyOrder, MonoTime, Now, Rng, log, sha};
 use crate::config::{Config, ShutdownFlags};
 use crate::dispatch::{compression, deliver, memory, script, unblock};
-use crate::keyspace::Keyspace;
-use crate::keyspace::lazyfree::Waste;
+use crate::keyspace::{Keyspace, Waste};
 use crate::persistence::Persistence;
 use crate::replication::Replication;
 use crate::service::cluster::migrate;
@@ -84,7 +79,7 @@ pub struct Node {
     pub server: Server,
     batch: input::Batch,
     /// The cluster's nodes.conf, in cluster mode.
-    nodes_conf: Option<crate::service::cluster::nodes_conf::NodesConf>,
+    nodes_conf: Option<crate::service::cluster::NodesConf>,
     scheduler: scheduler::Scheduler,
     cron: cron::Cron,
     /// Commands processed when the turn began.

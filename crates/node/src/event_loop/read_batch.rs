@@ -6,10 +6,8 @@
 
 use std::ops::Range;
 
-use crate::base::hash::KeyHasher;
-use crate::base::table::Table;
-use crate::resp::Parser;
-use crate::resp::parser::{RequestLimits, Status, parse_complete};
+use crate::base::{KeyHasher, Table};
+use crate::resp::{Parser, RequestLimits, Status, parse_complete};
 use crate::state::{ClientId, ClientIndex};
 
 /// The maximum number of bytes of one read from a connection. Less than any `proto-max-bulk-len`.

@@ -3,8 +3,7 @@
 use smallvec::SmallVec;
 
 use crate::dispatch::find_command;
-use crate::resp::Parser;
-use crate::resp::parser::{ArgAt, RequestLimits, Status};
+use crate::resp::{ArgAt, Parser, RequestLimits, Status};
 use crate::spec::{Flags, Group, Properties};
 use crate::state::{ClientFlags, ClientIndex, CommandId, Server, permission};
 

@@ -4,15 +4,12 @@
 use super::Node;
 use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
 use super::request_class::{self, Class};
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, Table};
 use crate::dispatch::memory;
 use crate::resp::Parser;
 use crate::service::memory::uploads;
-use crate::state::client::QueuedRead;
-use crate::state::client::blocking::TimeoutReply;
-use crate::state::overload::{Lane, Ticket, UserIndex};
-use crate::state::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::state::client::{QueuedRead, TimeoutReply};
+use crate::state::{ClientFlags, ClientId, ClientIndex, Lane, Server, Ticket, UserIndex};
 use crate::time_share::{self, TURN_US};
 
 /// While all input is queued, a turn has separate time budgets for reading sockets (`READING_US`) and for executing

@@ -1,9 +1,6 @@
 //! Sentinel mode: the node has no data, uses the sentinel's command table, and drives the `Sentinel` state machine.
 
-use crate::base::host::ProgramEnd;
-use crate::base::link::LinkId;
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{LinkId, MonoTime, Now, ProgramEnd, log};
 use crate::commands;
 use crate::config::file::Role;
 use crate::sentinel::{ScriptEnd, Sentinel, Settings};

@@ -7,9 +7,7 @@
 use super::manual::Failover;
 use super::node::{Address, MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::{Cluster, EPOCHS_AHEAD, SaveNeed};
-use crate::base::log;
-use crate::base::slot::Slot;
-use crate::base::time::Now;
+use crate::base::{Now, Slot, log};
 use crate::resp::CommandError;
 
 /// A change of a slot by CLUSTER SETSLOT.

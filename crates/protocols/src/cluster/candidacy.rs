@@ -6,8 +6,7 @@
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags};
 use super::wire::StatusFlags;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 
 /// Why a replica tries to replace its master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,7 @@ use super::node::MYSELF;
 use super::slots::SlotSet;
 use super::wire::Kind;
 use super::{Cluster, SaveNeed};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 
 impl Cluster {
     /// Calls `claim_slots`, unless this master may have been replaced. Returns whether it did.

@@ -27,8 +27,7 @@ use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
 use super::{Cluster, EPOCHS_AHEAD, SaveNeed};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 
 /// The maximum delay per rank while some siblings have not reported their offsets.
 const DELAY_US_MAX: u64 = 500_000;

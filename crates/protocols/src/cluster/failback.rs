@@ -25,8 +25,7 @@ use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, RunId, StatusFlags};
 use super::{Cluster, SaveNeed};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 
 /// The module ID of the `KEEP` message. Redis and Valkey ignore it.
 pub(super) const KEEP: [u8; 8] = *b"russetKP";

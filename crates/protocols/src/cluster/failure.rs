@@ -16,8 +16,7 @@
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Kind};
 use super::{CRON_US, Cluster, Event, SaveNeed};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 
 /// The number of masters that are notified immediately when a node is suspected. Each of them can then collect a
 /// majority of failure reports.

@@ -12,9 +12,7 @@ use std::sync::Arc;
 use super::node::{Address, ClientAddress, Dialect, ID_BYTES, MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::wire::{Body, Extension, GossipEntry, Header, Kind, MessageFlags, Packet, StatusFlags};
 use super::{Cluster, Event, SaveNeed};
-use crate::base::link::LinkId;
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{LinkId, MonoTime, Now, log};
 use crate::config::{check_hostname, check_human_nodename};
 
 /// Microseconds between two pings to random nodes.
@@ -26,7 +24,7 @@ const MOVED_US: u64 = 10_000_000;
 /// The maximum number of pending handshakes. Each MEET from an unknown node adds one.
 const HANDSHAKES_MAX: usize = 1000;
 /// Gossip adds no nodes beyond this count, which equals the number of slots.
-const NODES_MAX: usize = crate::base::slot::SLOTS;
+const NODES_MAX: usize = crate::base::SLOTS;
 
 impl Cluster {
     /// Updates this node's advertised metadata from the settings.

@@ -14,9 +14,7 @@ use std::net::IpAddr;
 use super::node::{MYSELF, Node, NodeFlags, NodeKey};
 use super::wire::{self, Body, Header, Kind, MessageFlags, Packet, RunId};
 use super::{Cluster, Output, link_id};
-use crate::base::link::{LinkEnd, LinkId};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{LinkEnd, LinkId, MonoTime, Now, log};
 
 /// Microseconds from one attempt to open a link to the next.
 const RETRY_US: u64 = 100_000;

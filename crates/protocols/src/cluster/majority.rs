@@ -5,7 +5,7 @@
 
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeKey};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 impl Cluster {
     /// Is a majority free of failure flags? A voter must also have heard from a majority within the node timeout. Other

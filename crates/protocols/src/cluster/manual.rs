@@ -19,8 +19,7 @@ use super::node::{MYSELF, NodeId, NodeKey};
 use super::shutdown_failover::ShutdownFailover;
 use super::wire::{Body, Header, Kind, RunId, StatusFlags};
 use super::{Cluster, Event, POLL_US, SaveNeed, failback};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 
 /// The module ID of the message by which a replica tells its master that it will not win its manual failover.
 pub(super) const GAVE_UP: [u8; 8] = *b"russetGU";

@@ -6,30 +6,30 @@
 //! After any function that takes `now`, the caller must poll all outputs, and `poll_timeout` for the next call of
 //! `handle_timeout`. `local` and `readiness` must be updated before each call.
 
-pub mod admin;
+mod admin;
 mod arbiter;
 mod authority;
 mod candidacy;
 mod claim;
 mod election;
-pub mod failback;
+mod failback;
 mod failure;
 mod gossip;
 mod links;
 mod majority;
 mod manual;
-pub mod node;
+mod node;
 mod nodes_conf;
 mod open_slots;
 mod ownership;
 mod process;
-pub mod replica_identity;
+mod replica_identity;
 mod replica_migration;
 mod replies;
 mod restored_master;
 mod settings;
 mod shutdown_failover;
-pub mod slots;
+mod slots;
 mod state;
 mod sync_replication;
 mod unconfirmed_claim;
@@ -37,23 +37,21 @@ mod vote;
 pub mod wire;
 
 pub use admin::SlotAction;
+pub use failback::FailbackFacts;
 pub use manual::Failover;
+pub use node::{Address, MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 pub use nodes_conf::CorruptNodesConf;
+pub use replica_identity::ReplicaIdentity;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};
 pub use settings::{BUS_PORT_DISTANCE, Settings};
 pub use shutdown_failover::JOINT_STOP_US;
+pub use slots::SlotSet;
 pub use sync_replication::InSyncFacts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
 
-use crate::base::link::{LinkId, LinkOwner};
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
-use crate::base::table::Table;
-use crate::base::time::{MonoTime, Now};
-use node::{MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
-use slots::SlotSet;
+use crate::base::{LinkId, LinkOwner, MonoTime, Now, Rng, Slot, Table, log};
 use wire::{Durability, Kind, RunId, StatusFlags};
 
 /// The interval of the periodic checks, in microseconds.
@@ -318,7 +316,7 @@ impl Cluster {
         let flags = NodeFlags::MYSELF.or(NodeFlags::MASTER);
         let id = NodeId::random(&mut rng);
         let shard_id = NodeId::random(&mut rng);
-        crate::base::log::notice(&format!("No cluster configuration found, I'm {id}"));
+        log::notice(&format!("No cluster configuration found, I'm {id}"));
         let mut cluster = Cluster::with_nodes(settings, now, rng, Nodes::new(Node::new(id, shard_id, flags, now.mono)));
         cluster.save_later(SaveNeed::Synced);
         cluster.finish_call();
@@ -338,7 +336,7 @@ impl Cluster {
         cluster.migrating = file.migrating;
         cluster.importing = file.importing;
         cluster.has_inherited_slots = true;
-        crate::base::log::notice(&format!("Node configuration loaded, I'm {}", cluster.nodes.myself().id));
+        log::notice(&format!("Node configuration loaded, I'm {}", cluster.nodes.myself().id));
         cluster.reported_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
         cluster.authority = authority::Authority::after_restart();

@@ -7,9 +7,7 @@ use super::process::Process;
 use super::slots::SlotSet;
 use super::vote::OpenVote;
 use super::wire::RunId;
-use crate::base::rng::Rng;
-use crate::base::slot::{SLOTS, Slot};
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, Rng, SLOTS, Slot};
 
 /// The length of a node ID, in bytes.
 pub(crate) const ID_BYTES: usize = 40;

@@ -19,9 +19,7 @@ use super::failback::StoredFailback;
 use super::node::{Address, FLAG_NAMES, MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 use super::{ClientTransport, Cluster};
 use crate::base::number::parse_leading_integer;
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, Rng, Slot};
 
 /// The error for a nodes.conf that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]

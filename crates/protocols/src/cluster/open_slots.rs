@@ -13,9 +13,7 @@ use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::slots::SlotSet;
 use super::wire::{Body, Header, Kind};
 use super::{Cluster, Event, SaveNeed};
-use crate::base::log;
-use crate::base::slot::Slot;
-use crate::base::time::Now;
+use crate::base::{Now, Slot, log};
 
 /// A replica's record that its master has accepted a slot. If a claim with a higher epoch has overridden (*outbid*) the
 /// assignment, the record survives the replica's promotion, until the source has claimed or released the slot.

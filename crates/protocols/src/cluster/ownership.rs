@@ -8,8 +8,7 @@ use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::slots::SlotSet;
 use super::wire::{Body, Header, StatusFlags};
 use super::{Cluster, SaveNeed};
-use crate::base::log;
-use crate::base::slot::Slot;
+use crate::base::{Slot, log};
 
 impl Cluster {
     /// Whether this header was sent by a replica before its promotion. Messages on a node's two links are not ordered,

@@ -11,8 +11,7 @@
 use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::wire::{Durability, Header, Kind, RunId, Status, StatusFlags};
 use super::{Cluster, Event, Output};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 
 /// Consecutive refusals that count as evidence. The first attempt may race with the exit.
 const REFUSALS: u32 = 2;

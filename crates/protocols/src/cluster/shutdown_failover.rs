@@ -22,8 +22,7 @@ use super::failure::can_take_over;
 use super::node::{MYSELF, Node, NodeKey};
 use super::wire::{Body, Durability, Kind, Status, StatusFlags};
 use super::{Cluster, POLL_US};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 
 /// How long the voters have to answer, and a replica to start the requested failover. TCP needs 1.4 s for three
 /// retransmissions. The master keeps serving meanwhile.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 
 /// The size of the slot bitmap, in bytes.
 pub(crate) const SLOT_SET_BYTES: usize = SLOTS / 8;

@@ -5,8 +5,7 @@
 
 use super::node::NodeFlags;
 use super::{Cluster, Event};
-use crate::base::log;
-use crate::base::slot::SLOTS;
+use crate::base::{SLOTS, log};
 
 /// How long a newly started master waits to learn of configuration changes made while it was down.
 pub(super) const STARTUP_WAIT_US: u64 = 2_000_000;

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use super::node::{MYSELF, NodeId, NodeKey};
 use super::wire::{Body, StatusFlags};
 use super::{Cluster, Event};
-use crate::base::slot::Slot;
-use crate::base::time::Now;
+use crate::base::{Now, Slot};
 
 /// The module ID that marks a module message on the bus as a message of synchronous replication.
 const MODULE_ID: [u8; 8] = *b"russetSR";

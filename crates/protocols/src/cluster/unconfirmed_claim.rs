@@ -12,8 +12,7 @@ use super::node::{MYSELF, NodeKey};
 use super::slots::SlotSet;
 use super::wire::{Header, Kind, Status, StatusFlags};
 use super::{CRON_US, Cluster};
-use crate::base::log;
-use crate::base::slot::Slot;
+use crate::base::{Slot, log};
 
 /// How long the answers to the question before an outbid stay valid, in microseconds.
 const ANSWERS_US_MAX: u64 = 2_000_000;

@@ -10,8 +10,7 @@ use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::process::EarlyVote;
 use super::wire::{Body, Header, Kind, MessageFlags, StatusFlags};
 use super::{Cluster, SaveNeed};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 
 /// This node's vote for a replica, in an election whose result it has not heard.
 #[derive(Clone, Copy, Debug)]

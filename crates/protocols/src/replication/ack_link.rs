@@ -10,10 +10,8 @@
 //! closed ──> connecting ──> handshake ── all replies are `+OK` ──> ready ── it closes ──> quiet ──> closed
 //! ```
 
-use crate::base::link::LinkId;
 use crate::base::number::parse_u64;
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
+use crate::base::{LinkId, MonoTime, Table};
 
 use super::master_link::{Greeting, login, write_request};
 use super::sync_replication::wire::{Heartbeat, MESSAGE_BYTES_MAX};

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::link::LinkId;
+use crate::base::LinkId;
 
 use super::stream::{Garbled, Stream};
 

@@ -6,7 +6,7 @@
 //!
 //! FAILOVER ABORT returns to `None` from either state. `service::replication::failover` makes the transitions.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// The replica that is to take over.
 #[derive(Clone, Debug, PartialEq, Eq)]

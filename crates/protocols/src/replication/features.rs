@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::base::commit::ReplOffset;
+use crate::base::ReplOffset;
 
 /// A major and a minor version.
-pub type Release = (u32, u32);
+pub(crate) type Release = (u32, u32);
 
 const REDIS_8_0: Release = (8, 0);
 pub(super) const REDIS_8_12: Release = (8, 12);

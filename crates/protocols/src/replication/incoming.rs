@@ -1,6 +1,6 @@
 //! The snapshot of a full sync on the replica's side.
 
-use crate::base::commit::ReplOffset;
+use crate::base::ReplOffset;
 
 use super::feed::Feed;
 use super::incoming_file::IncomingFile;

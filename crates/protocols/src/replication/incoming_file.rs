@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crate::base::contain::contain_panic;
+use crate::base::contain_panic;
 use crate::base::disk::{DiskFile, append_all};
 
 use super::temp_file::DiskQueue;

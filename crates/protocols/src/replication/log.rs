@@ -12,11 +12,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use crate::base::commit::ReplOffset;
-use crate::base::contain::contain_panic;
 use crate::base::disk::Disk;
-use crate::base::disk_budget::Content;
-use crate::base::temp_file::TempFile;
+use crate::base::{Content, ReplOffset, TempFile, contain_panic};
 
 use super::features::{FeatureSet, LastUses};
 use super::temp_file::{DiskQueue, ReadBack};

@@ -14,10 +14,7 @@
 mod frames;
 mod handshake;
 
-use crate::base::commit::ReplOffset;
-use crate::base::link::{LinkId, LinkOwner};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{LinkId, LinkOwner, MonoTime, ReplOffset, log};
 
 use super::ack_link::AckLink;
 use super::early::{Early, Way};

@@ -5,42 +5,48 @@
 //! A *propagation offset* is a position in the writes that this process has produced for its AOF and its replicas.
 //! Unlike a replication offset, it means nothing to other servers.
 
-pub mod ack_link;
+mod ack_link;
 pub mod compression;
-pub mod early;
-pub mod failover;
-pub mod features;
-pub mod feed;
-pub mod incoming;
-pub mod incoming_file;
+mod early;
+mod failover;
+mod features;
+mod feed;
+mod incoming;
+mod incoming_file;
 pub mod log;
 pub mod master_link;
 pub mod replicas;
-pub mod retention;
+mod retention;
 pub mod spill_budget;
-pub mod spool;
-pub mod stream;
+mod spool;
+mod stream;
 pub mod sync_replication;
-pub mod temp_file;
+mod temp_file;
+
+pub use ack_link::AckLink;
+pub use failover::{Failover, Target};
+pub use features::{Feature, FeatureSet, rdb_version_to_assume};
+pub use feed::{Completeness, Feed};
+pub use incoming::{Destination, Incoming};
+pub use incoming_file::IncomingFile;
+pub use retention::{Absent, Place};
+pub use spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
+pub use stream::Stream;
+pub use temp_file::DiskQueue;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::commit::{PropagationOffset, ReplOffset};
-use crate::base::disk_budget::DiskBudget;
-use crate::base::rng::Rng;
-use crate::base::time::MonoTime;
+use crate::base::{DiskBudget, MonoTime, PropagationOffset, ReplOffset, Rng};
 use crate::config::Config;
 
 use compression::decoder::BadFrame;
 use compression::{CompressionStats, Traffic};
-use failover::Failover;
 use log::Log;
 use master_link::{Master, Step};
 use replicas::Replicas;
 use retention::Places;
-use temp_file::DiskQueue;
 
 /// The null replication ID.
 pub(crate) const NO_REPLID: &str = "0000000000000000000000000000000000000000";

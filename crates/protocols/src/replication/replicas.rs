@@ -10,17 +10,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::commit::ReplOffset;
-use crate::base::pinned::PinnedDatabases;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, PinnedDatabases, ReplOffset};
 
+use super::compression::SnapshotCompressor;
 use super::compression::sender::Sender;
-use super::compression::snapshot::SnapshotCompressor;
 use super::features::{FeatureSet, REDIS_8_12, oldest_redis_release};
 use super::log::Log;
 use super::master_link::Offers;
 use super::spool::SpoolReader;
-use super::sync_replication::record::Version;
+use super::sync_replication::Version;
 use super::sync_replication::wire::Introduction;
 use super::temp_file::ReadBack;
 
@@ -152,7 +150,7 @@ pub struct Replica {
     /// The version of the in-sync record that was last sent on the replica's acknowledgement link.
     pub told_record: Option<Version>,
     /// The `CopyId` in the replica's last synchronous acknowledgement.
-    pub acknowledged_copy: Option<super::sync_replication::record::CopyId>,
+    pub acknowledged_copy: Option<super::sync_replication::CopyId>,
 }
 
 impl Replica {

@@ -1,8 +1,7 @@
 //! The offsets from which the log is retained for disconnected replicas. A replica that returns in time gets a partial
 //! resync, even beyond the backlog.
 
-use crate::base::commit::ReplOffset;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset};
 
 /// Identifies a replica that is expected to connect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,9 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::base::disk::{Disk, reason};
-use crate::base::disk_budget::Content;
-use crate::base::log;
-use crate::base::temp_file::TempFile;
+use crate::base::{Content, TempFile, log};
 use crate::storage::Shared;
 use crate::storage::alloc::good_size;
 

@@ -27,7 +27,7 @@ struct CommandSpan {
 }
 
 /// The arguments of a command.
-pub type Argv<'a> = SmallVec<&'a [u8], 8>;
+pub(crate) type Argv<'a> = SmallVec<&'a [u8], 8>;
 
 /// The received part of the stream that is not yet applied.
 #[derive(Debug, Default)]

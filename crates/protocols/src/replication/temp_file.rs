@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
-use crate::base::contain::contain_panic;
-use crate::base::disk_budget::{DiskBudget, SpillBudget};
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
+use crate::base::{DiskBudget, SpillBudget, contain_panic};
 use crate::storage::alloc;
 
 type Work = Box<dyn FnOnce() + Send>;
@@ -144,7 +143,7 @@ impl ReadBack {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::temp_file::TempFile;
+    use crate::base::TempFile;
 
     use super::*;
     use crate::base::disk::MemoryDisk;

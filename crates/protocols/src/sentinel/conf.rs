@@ -7,8 +7,8 @@ use super::master::Master;
 use super::settings::parse_yes_or_no;
 use super::{Address, DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS, MonitorRefusal, Period, Sentinel, Settings};
 use crate::base::number::parse_leading_integer;
-use crate::base::time::{MonoTime, Now};
-use crate::config::rewrite_plan::SentinelSettings;
+use crate::base::{MonoTime, Now};
+use crate::config::SentinelSettings;
 use crate::config::words::quote_if_needed;
 
 const PARALLEL_SYNCS: usize = 1;

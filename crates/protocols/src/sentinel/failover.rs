@@ -24,7 +24,7 @@
 use super::instance::InstanceKey;
 use super::master::{Master, Replica};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// The maximum random delay of a failover, in microseconds, so that two sentinels rarely start an election at the same
 /// time.

@@ -5,9 +5,8 @@ use super::failover::{CANDIDACY_DELAY_US, Reason};
 use super::info::Role;
 use super::instance::{InstanceKey, RequestKind};
 use super::{Address, Period, Sentinel};
-use crate::base::log;
 use crate::base::number::parse_u64;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::resp::client::Reply;
 
 impl Sentinel {

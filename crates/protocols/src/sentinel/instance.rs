@@ -6,9 +6,7 @@ use std::net::IpAddr;
 
 use super::info::{Role, ServerInfo};
 use super::{Address, HELLO_CHANNEL, Hello, Output, Period, Sentinel, link_id};
-use crate::base::link::{LinkEnd, LinkId};
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{LinkEnd, LinkId, MonoTime, Now, log};
 use crate::resp::client::{REPLY_BYTES_MAX, Reply, write_request};
 
 /// The maximum number of outstanding requests on one link. At the limit, no more are sent.

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use super::instance::{Channel, Instance, InstanceKey};
 use super::{Address, Output, Sentinel, link_id};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// How long to wait for a connection by hostname before falling back to the hostname's last known IP address.
 const LOOKUP_US_MAX: u64 = 200_000;

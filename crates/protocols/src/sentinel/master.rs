@@ -7,7 +7,7 @@ use super::failover::{Failover, Reconf, Step};
 use super::info::Role;
 use super::instance::{Credentials, InstanceKey};
 use super::names::Names;
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// A replica of a watched master.
 #[derive(Clone, Debug)]

@@ -40,9 +40,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::base::link::{LinkId, LinkOwner};
-use crate::base::rng::Rng;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{LinkId, LinkOwner, MonoTime, Now, Rng};
 use instance::{Channel, Instance, InstanceKey};
 use master::Master;
 use names::Names;

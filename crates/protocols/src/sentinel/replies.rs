@@ -5,7 +5,7 @@ use super::info::Role;
 use super::instance::Instance;
 use super::{Address, Crash, Sentinel};
 use crate::base::one_line::one_line;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now};
 
 /// The field names and values of a reply.
 pub type Fields = Vec<(&'static str, String)>;

@@ -5,7 +5,7 @@ use super::failover::{Reason, Reconf, Step};
 use super::info::{Role, ServerInfo};
 use super::instance::{Instance, InstanceKey, KILL_NORMAL, KILL_PUBSUB, REWRITE};
 use super::{Address, Crash, Period, Sentinel};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 impl Sentinel {
     /// Handles a server's INFO reply: stores it, and reports a restart or a new role. A master's reply reveals its

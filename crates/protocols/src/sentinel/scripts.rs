@@ -2,7 +2,7 @@
 //! module schedules and retries them; the node starts the processes.
 
 use super::{Address, Output, Period, Sentinel};
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now};
 
 /// The maximum number of concurrent scripts.
 const RUNNING_MAX: usize = 16;

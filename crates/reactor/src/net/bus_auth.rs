@@ -2,9 +2,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 
-use crate::base::link::{LinkEnd, LinkOwner};
-use crate::base::log;
-use crate::base::table::Table;
+use crate::base::{LinkEnd, LinkOwner, Table, log};
 use crate::config::Config;
 
 use super::MainLoop;

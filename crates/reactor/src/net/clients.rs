@@ -12,10 +12,11 @@ use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
 use crate::service::memory::uploads;
-use crate::service::replication::master::output::skip_turn;
+use crate::service::replication::master::skip_turn;
 use crate::service::replication::{ReplicationContext, in_sync, master};
 use crate::state::{ClientFlags, ClientId, ClientIndex};
 use crate::storage::alloc;
+use crate::sys::{freeze_receive_buffer, limit_unsent};
 use crate::time_share;
 
 /// The maximum number of output buffers kept in the pool for the next turn. The next constants are the largest capacity
@@ -300,7 +301,7 @@ impl MainLoop {
         let sent_before = self.node.server.stats.total_net_output_bytes;
         let mut deferred = 0;
         for &index in &pending {
-            if crate::dispatch::backpressure::defers_send(&self.node.server, index, sent_before) {
+            if backpressure::defers_send(&self.node.server, index, sent_before) {
                 // Move the deferred client to the front of the list, so that it is written first in the next turn.
                 self.node.server.pending_writes.insert(deferred, index);
                 deferred += 1;
@@ -329,7 +330,7 @@ impl MainLoop {
             && let Some(client) = self.node.server.clients.get_at(index)
             && uploads::lacks_room_in_socket(&self.node.server, client)
         {
-            crate::sys::freeze_receive_buffer(client.fd as i32, FROZEN_BUFFER_MAX);
+            freeze_receive_buffer(client.fd as i32, FROZEN_BUFFER_MAX);
         }
         is_paused
     }
@@ -343,7 +344,7 @@ impl MainLoop {
             // Check `OUTPUT_PAUSED` before calling `note_output_sent`, which may clear the flag.
             if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
             {
-                crate::sys::limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
+                limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
             }
             backpressure::note_output_sent(server, index);
         }

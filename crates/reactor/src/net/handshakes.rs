@@ -6,8 +6,7 @@ use std::io;
 
 use super::MainLoop;
 use super::connection::{Connection, Peer};
-use crate::base::log;
-use crate::base::table::Table;
+use crate::base::{Table, log};
 use crate::state::{ClientId, ClientIndex, audit, permission};
 use crate::tls::failure::{FailureKind, HandshakeFailure};
 use crate::{descriptors, tls};

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::base::table::Table;
+use crate::base::Table;
 use crate::cluster::wire;
 
 use super::bus_auth::AuthLayer;
@@ -223,7 +223,7 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
     use crate::cluster::wire::Kind;
 
     /// A message of this kind, with a body that looks like pings.

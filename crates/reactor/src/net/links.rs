@@ -11,11 +11,8 @@ use mio::net::TcpStream;
 use mio::{Interest, Token};
 use socket2::{Domain, Protocol, Type};
 
-use crate::base::account::Account;
 use crate::base::disk::reason;
-use crate::base::link::{LinkEnd, LinkId, LinkOwner};
-use crate::base::log;
-use crate::base::table::shrink_slots;
+use crate::base::{Account, LinkEnd, LinkId, LinkOwner, log, shrink_slots};
 use crate::node::{LinkAddresses, READ_BYTES_MAX};
 use crate::service::disk_stall;
 use crate::time_share;

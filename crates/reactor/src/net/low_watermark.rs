@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 
 use super::MainLoop;
 use super::connection::{Connection, ReadEnd, Socket};
-use crate::base::table::Table;
+use crate::base::Table;
 use crate::state::{ClientId, ClientIndex};
 use crate::sys;
 

@@ -30,11 +30,8 @@ use mio::net::UnixStream;
 use mio::{Events, Interest, Poll, Token};
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::base::account::{Account, Charge};
 use crate::base::disk::reason;
-use crate::base::log;
-use crate::base::table::{SHRINK_INTERVAL_US, Table, shrink_slots};
-use crate::base::time::MonoTime;
+use crate::base::{Account, Charge, MonoTime, SHRINK_INTERVAL_US, Table, log, shrink_slots};
 use crate::config::Config;
 use crate::jobs::JOBS;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
@@ -47,6 +44,8 @@ use super::ping_responder::PingResponder;
 use super::supervisor::Supervisor;
 use super::{sys, tls};
 use crate::clock::Clock;
+use crate::state::proxy;
+use crate::storage::decay_idle_arenas;
 use connection::Connection;
 use departed::Departed;
 use io_threads::IoThreads;
@@ -242,7 +241,7 @@ impl MainLoop {
             huge_pages.handle_turn(&self.node.server, turn_us);
             if now.mono >= decay_at {
                 decay_at = now.mono.plus_us(DECAY_US);
-                crate::storage::arena::decay_idle_arenas();
+                decay_idle_arenas();
             }
         }
     }
@@ -346,7 +345,7 @@ impl MainLoop {
     #[inline]
     fn report_freeze(&mut self) {
         if self.freeze_detector.as_ref().is_some_and(|detector| detector.take_freeze()) {
-            crate::state::proxy::freeze::handle_freeze(&mut self.node.server.proxy);
+            proxy::handle_freeze(&mut self.node.server.proxy);
         }
     }
 
@@ -436,7 +435,7 @@ impl MainLoop {
         sys::free_unused_templates();
         super::log_limit::log_due_summaries();
         for cache in &self.tls_sessions {
-            cache.maintain(crate::state::tls_sessions::tls_session_bytes_max(&self.node.server));
+            cache.maintain(crate::state::tls_session_bytes_max(&self.node.server));
         }
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice, Write};
 
 use rustls::Connection;
 
-use crate::base::account::{Account, Charge, Ledger};
+use crate::base::{Account, Charge, Ledger};
 use crate::storage::alloc;
 
 /// The allocation of a full record: 16 KiB of content, a header and a tag.

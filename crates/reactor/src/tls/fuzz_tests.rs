@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use super::certificate;
 use super::trust::{Source, Trusted};
 use super::verifier::{Peer, Verifier};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 /// A subject or an issuer. Different keys can have the same name.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -41,7 +41,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use crate::base::log;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
-use crate::state::certificates::{Certificate, Certificates};
+use crate::state::{Certificate, Certificates};
 
 use ciphers::{parse_protocols, tls12_suites, tls13_suites};
 pub(super) use session_cache::SessionCache;

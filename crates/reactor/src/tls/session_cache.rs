@@ -9,7 +9,7 @@ use rustls::pki_types::UnixTime;
 use rustls::server::StoresServerSessions;
 
 use super::session_chain::ChainCheck;
-use crate::state::tls_sessions::TLS_SESSION_BYTES;
+use crate::state::TLS_SESSION_BYTES;
 use crate::storage::alloc::good_size;
 
 /// The limit of a new cache, until `maintain` sets the one that suits the server's memory.

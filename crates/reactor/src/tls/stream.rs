@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, Error, InvalidMessage, ServerConfig, ServerConnection};
 
 use super::buffers::BufferCharges;
-use crate::base::account::{Account, Ledger};
+use crate::base::{Account, Ledger};
 use crate::storage::alloc;
 
 /// The maximum number of encrypted bytes that wait to be sent. The rest of the output stays in the client's buffer,

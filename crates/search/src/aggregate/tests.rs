@@ -3,8 +3,7 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
 use super::*;
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
+use crate::base::{HashSeed, Rng};
 use crate::index::Index;
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Type};

@@ -7,8 +7,7 @@ use crate::aggregate::{self, hybrid};
 use crate::base::number::format_f64;
 use crate::index::{spelling, tag_values};
 use crate::resp::{CommandError, Reply};
-use crate::schema::info::{self, Summary};
-use crate::schema::{Definition, Schema};
+use crate::schema::{Definition, Schema, Summary, info};
 use crate::{Budget, Progress, results};
 
 /// A query whose shards have all answered.

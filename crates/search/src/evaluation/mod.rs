@@ -18,8 +18,7 @@ use super::catalog::Catalog;
 use super::index::{spelling, tag_values};
 use super::plan::Kind;
 use super::results;
-use super::schema::info::Summary;
-use super::schema::{FieldId, Schema};
+use super::schema::{FieldId, Schema, Summary};
 use crate::resp::CommandError;
 
 pub use collector::Collector;

@@ -11,7 +11,7 @@ use crate::aggregate;
 use crate::index::spelling;
 use crate::plan::Partial;
 use crate::resp::CommandError;
-use crate::schema::info::Summary;
+use crate::schema::Summary;
 
 /// The postcard format identifies fields by their position, so no field may be added.
 #[derive(Serialize, Deserialize)]

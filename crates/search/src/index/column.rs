@@ -262,7 +262,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn a_column_equals_a_map_and_its_memory_follows_the_occupied_cells() {

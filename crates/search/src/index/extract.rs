@@ -9,7 +9,7 @@ use crate::base::number::parse_f64;
 use crate::schema::{Field, FieldId, FieldKind, KeyType, Language, Schema, VectorSpec};
 use crate::storage::EntryRef;
 use crate::storage::listpack::Element;
-use crate::types::geo::Point;
+use crate::types::Point;
 use crate::types::hash::HashRef;
 use crate::types::json::{self, Path, Value};
 use crate::{Budget, vector};

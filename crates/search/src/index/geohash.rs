@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::types::geo::{LATITUDE_MAX, LONGITUDE_MAX, Point};
+use crate::types::{LATITUDE_MAX, LONGITUDE_MAX, Point};
 
 const STEP_MAX: u32 = 26;
 /// The maximum number of geohash cells along each axis that cover a circle, plus possibly one more for alignment.
@@ -96,7 +96,7 @@ pub(crate) fn cover(centre: Point, radius_m: f64) -> Vec<RangeInclusive<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn a_circle_and_its_cover_contain_the_points_on_its_edge() {

@@ -26,7 +26,7 @@ mod varint;
 use std::sync::Arc;
 
 pub(crate) use full_text::stem;
-pub use matcher::{Match, Matcher, Word};
+pub(crate) use matcher::{Match, Matcher, Word};
 
 use super::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 use super::vector::VectorIndex;

@@ -12,7 +12,7 @@ mod tests;
 
 use std::ops::Bound;
 
-pub use options::QueryOptions;
+pub(crate) use options::QueryOptions;
 pub(crate) use options::{Expander, Rescorer};
 
 use super::arguments::check_limit;

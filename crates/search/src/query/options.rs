@@ -51,7 +51,7 @@ impl Default for Expander {
 
 /// The options that affect how a query is parsed and evaluated.
 #[derive(Clone, Debug)]
-pub struct QueryOptions {
+pub(crate) struct QueryOptions {
     pub(crate) scorer: Scorer,
     /// The language of the query; None means the language of the index.
     pub(crate) language: Option<Language>,

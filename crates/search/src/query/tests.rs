@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::resp::CommandError;
 use crate::schema::Schema;
 

@@ -20,7 +20,7 @@ const FIELD_NS: usize = 100;
 const MARKUP_BYTE_NS: usize = 10;
 
 /// The state of FT.SEARCH on one shard.
-pub struct Collector {
+pub(crate) struct Collector {
     request: Rc<Request>,
     matcher: Matcher,
     has_all_matches: bool,

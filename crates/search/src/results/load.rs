@@ -15,11 +15,11 @@ use crate::types::json::{self, Path, Value};
 const ARRAY_DIALECT: u8 = 3;
 
 /// A field to read from documents.
-pub struct Projection(Source);
+pub(crate) struct Projection(Source);
 
 /// The value of a field.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Loaded {
+pub(crate) enum Loaded {
     /// JSON's null.
     Null,
     /// A NUMERIC field of a hash, or a JSON number or boolean.
@@ -135,7 +135,7 @@ impl From<Value<'_>> for Loaded {
 }
 
 /// The names and values of a hash, or a JSON document under the name `$`.
-pub fn all_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn all_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut fields = Vec::new();
     let Ok(()) = visit_fields(entry, now_ms, dialect, |name, value| {
         fields.push((name.to_vec(), value.to_vec()));

@@ -13,7 +13,7 @@ const MERGE_NS: usize = 300;
 const WRITE_NS: usize = 100;
 
 /// The state of FT.SEARCH on the coordinator. Rows move from `incoming` through `nearest` and `ranked` to `page`.
-pub struct Merger {
+pub(crate) struct Merger {
     request: Rc<Request>,
     total: u64,
     /// Whether the incoming rows are already the requested page. If there is only one shard, it applies LIMIT itself.

@@ -5,7 +5,7 @@
 
 mod collector;
 mod highlight;
-pub mod load;
+pub(crate) mod load;
 mod merger;
 mod request;
 mod row;
@@ -13,11 +13,11 @@ mod row;
 mod tests;
 mod top;
 
-pub use collector::Collector;
-pub use load::{Loaded, Projection, all_fields};
-pub use merger::Merger;
-pub use request::Request;
-pub use row::Partial;
+pub(crate) use collector::Collector;
+pub(crate) use load::{Loaded, Projection, all_fields};
+pub(crate) use merger::Merger;
+pub(crate) use request::Request;
+pub(crate) use row::Partial;
 
 /// The largest offset and the largest count of LIMIT.
 pub(crate) const RESULTS_MAX: usize = 1_000_000;

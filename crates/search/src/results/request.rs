@@ -12,7 +12,7 @@ use crate::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 const DEFAULT_COUNT: usize = 10;
 
 /// A parsed FT.SEARCH.
-pub struct Request {
+pub(crate) struct Request {
     pub(crate) query: Query,
     pub(crate) options: QueryOptions,
     pub(super) in_keys: Option<BTreeSet<Vec<u8>>>,

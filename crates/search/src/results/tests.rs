@@ -4,14 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::*;
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
+use crate::base::{HashSeed, Rng};
 use crate::index::Index;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::schema::Schema;
-use crate::storage::object::Object;
-use crate::storage::owned::OwnedEntry;
-use crate::storage::{Encoding, NewValue, Type};
+use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Type};
 use crate::types::json::Document;
 use crate::types::{Limits, hash};
 use crate::{Budget, Progress, Scope, Shards};

@@ -201,7 +201,7 @@ fn push_list(out: &mut Vec<Vec<u8>>, option: &str, items: &[Vec<u8>]) {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
     use crate::schema::{Algorithm, Element, FieldKind, Metric, VectorSpec};
 
     /// Generates random arguments of FT.CREATE, which may or may not be valid.

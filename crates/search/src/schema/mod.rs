@@ -5,9 +5,11 @@
 
 mod create;
 mod field;
-pub mod info;
+pub(crate) mod info;
 pub mod rdb;
 mod vector;
+
+pub use info::Summary;
 
 use std::sync::Arc;
 

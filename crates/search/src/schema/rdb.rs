@@ -21,7 +21,7 @@ use super::{
 use crate::arguments::{excerpt, keyword_of, lookup};
 use crate::base::log;
 use crate::catalog::Catalog;
-use crate::storage::module::{FieldReader, FieldWriter};
+use crate::storage::{FieldReader, FieldWriter};
 use crate::vocabulary::Synonyms;
 
 /// The record's encoding version in RediSearch 2.8 and 2.10, which Redis 8 loads too.
@@ -495,9 +495,9 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
     use crate::schema::create::tests::random_line;
-    use crate::storage::paged::PagedBytes;
+    use crate::storage::PagedBytes;
 
     /// A textual form of a record's fields for tests. Each word is an integer, `d` and a double, or `'` and a string in
     /// which `~` stands for NUL.

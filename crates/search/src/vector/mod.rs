@@ -13,11 +13,11 @@ use smallvec::SmallVec;
 
 use super::Budget;
 use super::schema::{Algorithm, Metric, VectorSpec};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::vectors::{self, Stored, UnnamedSet};
 
 pub(crate) use element::components;
-pub use nearest::Nearest;
+pub(crate) use nearest::Nearest;
 
 /// The sentinel value for an absent element.
 const NONE: u32 = u32::MAX;

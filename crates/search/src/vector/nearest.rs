@@ -34,7 +34,7 @@ const GRAPH_FILTER_NS_MAX: usize = 2_000_000;
 type Accepts<'a> = dyn FnMut(u32, &mut Budget) -> bool + 'a;
 
 /// A KNN search over a whole field.
-pub struct Nearest {
+pub(crate) struct Nearest {
     probe: Probe,
     k: usize,
     phase: Phase,

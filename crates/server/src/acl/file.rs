@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::quote::quoted;
 use crate::base::shown::shown;
 use crate::base::text::without_mark;
+use crate::base::{disk, text};
 
 use super::rules::{self, RuleError, Why};
 use super::selector::{NewChannels, Selector};
@@ -37,12 +38,12 @@ pub fn load(acl: &mut Acl, name: &str, content: &[u8], new: NewChannels) -> Resu
 
 /// The error message for an ACL file that cannot be read.
 pub fn unreadable(name: &str, error: &std::io::Error) -> String {
-    format!("Error loading ACLs, opening file '{name}': {}", crate::base::disk::reason(error))
+    format!("Error loading ACLs, opening file '{name}': {}", disk::reason(error))
 }
 
 fn parse_all(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<(Roles, Vec<User>), String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
-    let content = crate::base::text::with_line_feeds(content);
+    let content = text::with_line_feeds(content);
     let hides_lines = |line: &[u8]| line.starts_with(b"#") && line.contains(&b'\r');
     if let Some(index) = content.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).position(hides_lines) {
         return Err(format!("{name}:{}: the comment contains a CR. End all lines with LF or CRLF", index + 1));

@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::table::Table;
-use crate::base::time::UnixMillis;
+use crate::base::{Table, UnixMillis};
 use crate::storage::alloc::good_size;
 
 /// Similar denials within this many milliseconds are merged into one entry.

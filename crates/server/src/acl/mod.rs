@@ -6,21 +6,24 @@
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/>
 
 pub mod catalog;
-pub mod check;
+mod check;
 pub mod file;
-pub mod log;
-pub mod roles;
+pub(crate) mod log;
+pub(crate) mod roles;
 pub mod rules;
-pub mod selector;
-pub mod user;
+pub(crate) mod selector;
+mod user;
 
 use std::collections::BTreeMap;
+
+use crate::base::sha;
 
 pub use catalog::Catalog;
 pub use check::{Access, Denied, Request};
 pub use log::{Context, Log, Reason};
+pub use roles::{resolve_roles, role_text};
 pub use rules::RuleError;
-pub use selector::NewChannels;
+pub use selector::{NewChannels, Selector};
 pub use user::User;
 
 /// The user of a connection that has not authenticated.
@@ -68,7 +71,7 @@ impl Acl {
 
     /// Whether any user has this password.
     pub(crate) fn is_password(&self, word: &[u8]) -> bool {
-        let hash = crate::base::sha::sha256_hex(word);
+        let hash = sha::sha256_hex(word);
         self.users().any(|user| user.passwords.contains(&hash))
     }
 

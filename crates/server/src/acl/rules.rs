@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::base::sha;
 use crate::base::shown::shown;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 
 use super::catalog::{self, Catalog};
 use super::selector::{Grant, KeyAccess, NewChannels, Selector};

@@ -2,9 +2,9 @@
 //! room, or while a backlog is at its budget. Deliberately absent: when writers wait (`service::memory`), and the search
 //! for a write among a paused client's requests (`node::lookahead`).
 
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::keyspace::DbIndex;
-use crate::resp::output::spill::spill_excess;
+use crate::resp::output::spill_excess;
 use crate::spec::{CommandInfo, Flags};
 use crate::state::client::messages::BACKLOG_MIN;
 use crate::state::memory::{BACKLOGGED, Memory};

@@ -6,19 +6,14 @@ use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
 use crate::spec::{CommandInfo, Flags};
-use crate::state::audit;
-use crate::state::client::blocking::Block;
 use crate::state::client::wake::{end_wait, offload, prepare, wait, write_timeout};
-use crate::state::client::{messages, output, tracking};
+use crate::state::client::{Block, messages, output, tracking};
 use crate::state::context::BigArg;
-use crate::state::metrics::hotkeys;
-use crate::state::metrics::slot_stats;
-use crate::state::permission;
+use crate::state::metrics::{hotkeys, slot_stats};
 use crate::state::scripting::CallBefore;
-use crate::state::secrets;
 use crate::state::{
     ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
-    ShutdownRequest,
+    ShutdownRequest, audit, permission, secrets,
 };
 
 use super::statistics::{self, SlotCost, StatsContext};

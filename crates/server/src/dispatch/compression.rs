@@ -1,15 +1,11 @@
 //! The event loop's part of `value-compression`: time budgets, the memory available for decompressed values, and inline
 //! compression when the background job falls behind. The compression queues are in `keyspace::compression`.
 
-use crate::base::host::Host;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::keyspace::Keyspace;
-use crate::keyspace::evict::EvictionPolicy;
+use crate::base::{Host, MonoTime, log};
+use crate::keyspace::{EvictionPolicy, Keyspace};
 use crate::state::Server;
 use crate::state::pressure::UNLIMITED;
-use crate::storage::alloc;
-use crate::storage::headroom::Headroom;
+use crate::storage::{Headroom, alloc};
 use crate::time_share;
 
 const SLICE_US: u64 = 250;

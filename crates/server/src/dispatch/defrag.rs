@@ -1,7 +1,7 @@
 //! Schedules active defragmentation (`activedefrag`). The keyspace moves the entries.
 
 use super::defrag_thresholds::{Limits, Thresholds, wasted_bytes};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::state::Server;
 use crate::state::paid_defrag::Pages;
 use crate::storage::alloc;

@@ -1,17 +1,16 @@
 //! Delivering the effects of a command: propagation, keyspace notifications, watchers, waiting clients, messages to
 //! other clients.
 
-use crate::base::commit::CommitEpoch;
-use crate::keyspace::event::{Notification, Touched, Vanished};
-use crate::keyspace::{DbIndex, Keyspace, Notify};
+use crate::base::CommitEpoch;
+use crate::keyspace::{DbIndex, Keyspace, Notification, Notify, Touched, Vanished};
 use crate::pubsub::Kind;
-use crate::resp::spelling::UNLINK_MOVED;
+use crate::resp::UNLINK_MOVED;
 use crate::spec::Properties;
 use crate::state::client::blocking::Blocking;
 pub use crate::state::client::messages::{check_output_limit, note_output, note_output_at};
 use crate::state::client::messages::{publish, quoted, send};
-use crate::state::client::tracking;
-use crate::state::client::watch::{Watched, WatchedKey, Watches};
+use crate::state::client::watch::{WatchedKey, Watches};
+use crate::state::client::{Watched, tracking};
 use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Propagation, Server, secrets};
 use crate::storage::{EntryRef, Type};
 

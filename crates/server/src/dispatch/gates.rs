@@ -4,16 +4,15 @@
 use crate::acl::Context;
 use crate::base::log;
 use crate::config::ProtectedFrom;
-use crate::replication::Replication;
-use crate::replication::failover::Failover;
+use crate::replication::{Failover, Replication};
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::sentinel::HELLO_CHANNEL;
 use crate::spec::{CommandInfo, Flags, Properties};
 use crate::state::client::tracking;
-use crate::state::table::CommandEntry;
 use crate::state::{
-    Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, PauseCause, Server, permission,
+    Action, Client, ClientFlags, ClientIndex, Clients, CommandEntry, CommandId, CommandTable, PauseCause, Server,
+    permission,
 };
 
 use super::redirect::RedirectContext;

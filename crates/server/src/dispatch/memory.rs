@@ -10,11 +10,9 @@
 //! A client's *unfinished* input is a partially received request or a queued transaction. The *memory gates* are the
 //! checks before a command that evict keys, refuse the command with OOM, or delay a write.
 
-use crate::base::host::Host;
-use crate::base::time::MonoTime;
-use crate::keyspace::Keyspace;
+use crate::base::{Host, MonoTime};
 use crate::keyspace::cache_stats::Limit;
-use crate::keyspace::evict::EvictionPolicy;
+use crate::keyspace::{EvictionPolicy, Keyspace};
 use crate::state::client::closing::{self, Holder, Shortage};
 use crate::state::memory::Memory;
 use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};

@@ -1,9 +1,9 @@
 //! The gates that postpone or refuse a request while keys or slots migrate.
 
-use crate::base::slot::Slot;
+use crate::base::Slot;
 use crate::spec::{CommandInfo, Flags};
 use crate::state::search::Search;
-use crate::state::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
+use crate::state::{ClientFlags, ClientIndex, CommandId, CommandTable, Server, exec_conditions};
 
 use super::gates;
 
@@ -80,9 +80,7 @@ pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, 
     match info.name {
         _ if server.is_replica() => false,
         "migrate" | "restore-asking" => false,
-        "exec" => {
-            gates::any_queued(server, index, lacks_key) || crate::state::exec_conditions::keys(argv).any(is_lacking)
-        }
+        "exec" => gates::any_queued(server, index, lacks_key) || exec_conditions::keys(argv).any(is_lacking),
         _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
     }
 }

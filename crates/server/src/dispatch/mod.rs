@@ -4,7 +4,7 @@
 //! Command handlers (`commands`), the wire format (`resp`) and sockets are implemented elsewhere. Called by `node`.
 
 pub mod backpressure;
-pub mod call;
+pub(crate) mod call;
 pub mod compression;
 pub(crate) mod defrag;
 mod defrag_thresholds;
@@ -16,7 +16,7 @@ mod migration_gates;
 pub mod oversized;
 mod proxy;
 mod proxy_link;
-pub mod redirect;
+pub(crate) mod redirect;
 pub mod script;
 pub mod script_libraries;
 pub mod sliced;
@@ -33,12 +33,11 @@ use crate::spec::{CommandInfo, Flags};
 use crate::state::client::QueuedCommand;
 pub use crate::state::client::messages::write_error;
 use crate::state::context::BigArg;
-use crate::state::table::CommandEntry;
 use crate::state::{
-    Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest, secrets,
+    Action, ClientFlags, ClientIndex, Clients, CommandEntry, CommandId, CommandTable, Server, ShutdownRequest, secrets,
 };
+use crate::storage::KEY_BYTES_MAX;
 use crate::storage::alloc::good_size;
-use crate::storage::entry::KEY_BYTES_MAX;
 use gates::Verdict;
 
 /// How the processing of a connection continues after a request.

@@ -9,8 +9,7 @@ use crate::scripting::Sha;
 use crate::spec::{Flags, Properties};
 use crate::state::context::BigArg;
 use crate::state::proxy::{self, Call, Route, Submission, Until, View};
-use crate::state::table::CommandEntry;
-use crate::state::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server, audit};
+use crate::state::{Client, ClientFlags, ClientIndex, CommandEntry, CommandId, CommandTable, Server, audit};
 
 /// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
 pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {

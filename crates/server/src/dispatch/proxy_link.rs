@@ -3,14 +3,13 @@
 
 use super::gates::Verdict;
 use super::redirect::Refusal;
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 use crate::cluster::Cluster;
 use crate::resp::{CommandError, Proto, Reply};
 use crate::spec::{Flags, Group, Properties};
 use crate::state::proxy::{self, Condition, Proxy, REFUSAL_MARKER, Route};
 use crate::state::scripting::Running;
-use crate::state::table::CommandEntry;
-use crate::state::{Client, ClientFlags, ClientIndex, CommandId, Server};
+use crate::state::{Client, ClientFlags, ClientIndex, CommandEntry, CommandId, Server};
 
 /// Whether the proxy itself generates this command, which exempts it from ACL checks. If MULTI were denied, the
 /// commands after it would execute one by one. `_PROXY SCAN` does its own permission check for SCAN.

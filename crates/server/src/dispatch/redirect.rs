@@ -3,17 +3,17 @@
 
 use smallvec::SmallVec;
 
+use crate::base::Slot;
 use crate::base::number::parse_i64;
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::node::{MYSELF, Node};
+use crate::cluster::{Cluster, MYSELF, Node};
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::resp::CommandError;
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 use crate::state::client::QueuedCommand;
 use crate::state::client::wake::unblock_client;
-use crate::state::scripting::Scripting;
-use crate::state::{Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, KeyPlace, Server};
+use crate::state::{
+    Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, KeyPlace, Scripting, Server, exec_conditions,
+};
 
 use super::{find_command, script};
 
@@ -263,7 +263,7 @@ fn check_queued(
     exec: &[&[u8]],
 ) -> Option<Refusal> {
     let mut access = KeyAccess::new(cx, index);
-    for key in crate::state::exec_conditions::keys(exec) {
+    for key in exec_conditions::keys(exec) {
         access.add_key(key);
     }
     for queued in queue {

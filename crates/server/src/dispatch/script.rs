@@ -9,19 +9,17 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::acl::Context;
-use crate::base::commit::CommitEpoch;
-use crate::base::host::Host;
-use crate::base::log;
 use crate::base::shown::shown;
+use crate::base::{CommitEpoch, Host, log};
 use crate::config::Config;
 use crate::resp::output::SLICE_BYTES;
 use crate::resp::{CommandError, Output, Reply};
-use crate::scripting::ffi::machine::Exchange;
+use crate::scripting::ffi::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, Run, ScriptFlags, Sha, Shebang, Step, Words};
 use crate::spec::{CommandInfo, Flags};
 use crate::state::propagation::Listeners;
-use crate::state::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
-use crate::state::{Client, ClientFlags, ClientIndex, CommandId, Server, Stats, permission};
+use crate::state::scripting::{CallBefore, ClientBefore, Remaining, Running};
+use crate::state::{Client, ClientFlags, ClientIndex, CommandId, ScriptRequest, Scripting, Server, Stats, permission};
 
 use super::call::{self, Mode};
 use super::{deliver, gates, lookup_command, memory, proxy_link, redirect, transaction, write_error};

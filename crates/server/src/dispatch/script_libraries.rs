@@ -1,13 +1,9 @@
 //! Libraries of functions. Loading a library runs its code once, which registers its functions.
 
 use crate::base::shown::shown;
-use crate::keyspace::Keyspace;
-use crate::keyspace::load::OnExisting;
-use crate::scripting::engine::Registration;
-use crate::scripting::functions::{library_of, parse_metadata};
-use crate::scripting::{End, Engine, Kind, Libraries, Step};
-use crate::state::Server;
-use crate::state::scripting::{Freeing, Scripting};
+use crate::keyspace::{Keyspace, OnExisting};
+use crate::scripting::{End, Engine, Kind, Libraries, Registration, Step, library_of, parse_metadata};
+use crate::state::{Freeing, Scripting, Server};
 
 /// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so an
 /// infinite loop hangs Redis forever.

@@ -1,11 +1,11 @@
 //! Schedules the serialization of large replies (`state::sliced`), and charges its cost to their commands.
 
-use crate::base::texts::Texts;
+use crate::base::Texts;
 use crate::config::SlotStats;
 use crate::state::metrics::hotkeys;
 use crate::state::metrics::slot_stats::Usage;
-use crate::state::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
-use crate::state::{ClientFlags, ClientIndex, Server};
+use crate::state::sliced::{Call, Task, WINDOW_BYTES};
+use crate::state::{ClientFlags, ClientIndex, Server, SlicedReply};
 use crate::time_share;
 
 use super::statistics::{self, StatsContext};

@@ -1,15 +1,14 @@
 //! Counts a call in the command statistics, the latency monitor, the command logs and the slot statistics.
 
-use crate::base::commit::PropagationOffset;
-use crate::base::time::Now;
+use crate::base::{Now, PropagationOffset};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;
 use crate::spec::Flags;
-use crate::state::metrics::Metrics;
-use crate::state::metrics::commandlog::{self, LogEntry, LogKind};
+use crate::state::metrics::commandlog::{self, LogEntry};
 use crate::state::metrics::slot_stats::{self, Usage};
+use crate::state::metrics::{LogKind, Metrics};
 use crate::state::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats, secrets};
 
 /// The statistics that a call updates. Functions that take this context cannot change or propagate data.

@@ -6,9 +6,8 @@
 
 use crate::resp::CommandError;
 use crate::spec::{Categories, CommandInfo, Flags, Properties};
-use crate::state::slot_migration::MoveState;
 use crate::state::sync_replication::SyncReplication;
-use crate::state::{ClientFlags, ClientIndex, CommandId, Server};
+use crate::state::{ClientFlags, ClientIndex, CommandId, MoveState, Server};
 
 use super::gates::{self, Verdict};
 

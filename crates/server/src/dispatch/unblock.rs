@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::time::MonoTime;
-use crate::keyspace::db::is_due;
-use crate::keyspace::{DbIndex, Keyspace};
-use crate::state::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
+use crate::base::MonoTime;
+use crate::keyspace::{DbIndex, Keyspace, is_due};
+use crate::state::client::blocking::{Blocked, Blocking};
 pub use crate::state::client::wake::forget_blocked;
 use crate::state::client::wake::{note_listeners, unblock_client, woken};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::storage::Type;
 

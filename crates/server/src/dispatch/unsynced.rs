@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::commit::CommitEpoch;
-use crate::base::log;
+use crate::base::{CommitEpoch, log};
 use crate::replication::sync_replication::Rule;
 use crate::resp::output::Mark;
 use crate::state::{Action, Client, ClientId, ClientIndex, Clients, Server};

@@ -65,7 +65,7 @@ fn next_candidate(rejected: &[u8], channel: &[u8]) -> Option<SmallVec<u8, 64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     /// A short text of special characters, and of bytes that sort before, between and after them.
     fn text(rng: &mut Rng) -> Vec<u8> {

@@ -1,11 +1,8 @@
 //! CACHE.PURGE on the node that received the command. In a cluster, this node sends the request to the masters in
 //! rounds until every slot has been purged. The deletions themselves are in `sweep`.
 
-use crate::base::account::{Account, Charge};
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
+use crate::base::{Account, Charge, MonoTime, Slot};
+use crate::cluster::{NodeId, SlotSet};
 use crate::resp::{CommandError, Reply};
 use crate::state::search::{Step, Task};
 use crate::state::{CommandResult, Outcome, Server, ServerContext};

@@ -5,9 +5,8 @@
 //! fsynced under `appendfsync always`, and until the in-sync replicas have it under `sync-replication`. All other replies
 //! are sent at once.
 
-use crate::base::time::MonoTime;
-use crate::persistence::snapshot::SnapshotEnd;
-use crate::persistence::state::Purpose;
+use crate::base::MonoTime;
+use crate::persistence::{Purpose, SnapshotEnd};
 use crate::service::PersistenceContext;
 use crate::service::replication::ReplicationContext;
 use crate::service::sync_replication::SyncContext;

@@ -3,16 +3,12 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::base::MonoTime;
 use crate::base::job::Urgency;
-use crate::base::time::MonoTime;
 use crate::config::{Config, RdbVersionCheck};
-use crate::keyspace::DbIndex;
-use crate::keyspace::load::OnExisting;
-use crate::persistence::load::{CompressingSource, LoadSource, Loading, RdbSource};
-use crate::persistence::rdb::build::BuildLimits;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
-use crate::persistence::state::{LoadedFrom, LoadingState};
+use crate::keyspace::{DbIndex, OnExisting};
+use crate::persistence::rdb::{BuildLimits, LoadError, LoadOptions, RdbLoader, Reader};
+use crate::persistence::{CompressingSource, LoadSource, LoadedFrom, Loading, LoadingState, RdbSource};
 use crate::state::Server;
 
 /// The options for decoding, from the configuration.

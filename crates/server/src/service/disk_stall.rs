@@ -13,9 +13,9 @@
 use crate::base::log;
 use crate::config::AppendFsync;
 use crate::dispatch::unsynced;
+use crate::persistence::StateFile;
 use crate::persistence::aof::Trust;
-use crate::persistence::state_file::StateFile;
-use crate::replication::failover::Failover;
+use crate::replication::Failover;
 use crate::state::Server;
 use crate::state::disk_stall::{AofError, DiskWait, FileCall};
 

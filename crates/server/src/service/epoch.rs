@@ -2,7 +2,7 @@
 //! exports. Nothing is written or sent here. The commit step does this once per turn; snapshots and role changes do it
 //! earlier, to get an exact position in the stream.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::keyspace::DbIndex;
 use crate::replication::Replication;
 use crate::state::propagation::{Listeners, drain_in_chunks};

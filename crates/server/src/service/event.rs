@@ -1,8 +1,7 @@
 //! The events that a subsystem reports to higher layers. `commit::route` delivers them.
 
-use crate::base::commit::ReplOffset;
-use crate::persistence::snapshot::SnapshotEnd;
-use crate::persistence::state::Running;
+use crate::base::ReplOffset;
+use crate::persistence::{Running, SnapshotEnd};
 
 /// An event must be routed before the next request executes.
 pub enum Event {

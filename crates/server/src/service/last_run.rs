@@ -9,10 +9,8 @@ use crate::base::log;
 use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
 use crate::config::Config;
-use crate::persistence::Persistence;
 use crate::persistence::last_run::{GroupFacts, LastRun, Record, Run, RunFiles, RunState};
-use crate::persistence::reserve::StateKind;
-use crate::persistence::state::{Purpose, RecordedRun};
+use crate::persistence::{Persistence, Purpose, RecordedRun, StateKind};
 use crate::state::Server;
 
 use super::cluster::durability;

@@ -3,14 +3,10 @@
 
 use crate::base::disk::reason;
 use crate::base::log;
-use crate::persistence::aof::background::Order;
-use crate::persistence::aof::lineage::{Comparison, Files, Lineage, Relation};
-use crate::persistence::aof::manifest::{Manifest, Names};
-use crate::persistence::aof::{AofState, Trust};
+use crate::persistence::LoadedFrom;
+use crate::persistence::aof::{AofState, Comparison, Files, Lineage, Manifest, Names, Order, Relation, Trust};
 use crate::persistence::claims::{Claimant, Written};
-use crate::persistence::rdb::load::LoadError;
-use crate::persistence::rdb::writer::ByteSink;
-use crate::persistence::state::LoadedFrom;
+use crate::persistence::rdb::{ByteSink, LoadError};
 use crate::service::PersistenceContext;
 use crate::service::decoder::rdb_path;
 

@@ -5,28 +5,19 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::base::disk::{self, parent, reason};
-use crate::base::host::Host;
 use crate::base::job::Urgency;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::keyspace::load::OnExisting;
-use crate::keyspace::{Keyspace, indexes};
-use crate::persistence::Persistence;
-use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
-use crate::persistence::aof::manifest::{Manifest, path_of};
-use crate::persistence::aof::reader::CommandBatch;
-use crate::persistence::aof::{Aof, AofState};
+use crate::base::{Host, MonoTime, log};
+use crate::keyspace::{Keyspace, OnExisting, indexes};
+use crate::persistence::aof::{Aof, AofSource, AofState, CommandBatch, FileToLoad, Manifest, TornEnd, path_of};
 use crate::persistence::claims::Claimant;
-use crate::persistence::load::Loaded;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
-use crate::persistence::state::{LoadedAside, LoadedFrom};
+use crate::persistence::rdb::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
+use crate::persistence::{Loaded, LoadedAside, LoadedFrom, Persistence};
 use crate::search::Budget;
 use crate::service::PersistenceContext;
 use crate::service::replay::replay;
 use crate::service::slot_migration::MigrationContext;
 use crate::state::context::BigArg;
-use crate::state::scripting::Freeing;
-use crate::state::{Client, ClientFlags, ClientIndex, Server};
+use crate::state::{Client, ClientFlags, ClientIndex, Freeing, Server};
 use crate::storage::alloc;
 use crate::time_share;
 
@@ -36,7 +27,7 @@ use super::replication::lost_data::BEGAN_EMPTY;
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
 use super::{aof, lineage};
-use crate::dispatch::{deliver, script_libraries};
+use crate::dispatch::{check_arity, deliver, lookup_command, script_libraries};
 
 pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
 
@@ -301,11 +292,11 @@ fn repeat(
         let name = argv.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
         LoadError::Aof(format!("Unknown command '{name}' reading the append only file {file}"))
     };
-    let id = crate::dispatch::lookup_command(&server.commands, argv).map_err(|_| unknown())?;
-    let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| replay(server, index, id, argv, bigs));
+    let id = lookup_command(&server.commands, argv).map_err(|_| unknown())?;
+    let result = check_arity(server, id, argv).and_then(|()| replay(server, index, id, argv, bigs));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
-        if file == crate::persistence::rdb::redis_8_12::COMMANDS_IN_RDB {
+        if file == crate::persistence::rdb::COMMANDS_IN_RDB {
             return Err(LoadError::Aof(format!(
                 "The command '{name}' between the keys of the RDB file failed: {}",
                 log::user_data(&error.to_string())

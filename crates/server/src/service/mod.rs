@@ -12,7 +12,7 @@ pub mod commit;
 mod decoder;
 pub mod disk_stall;
 mod epoch;
-pub mod event;
+mod event;
 mod history;
 pub mod last_run;
 mod lineage;
@@ -20,7 +20,7 @@ pub mod load;
 pub mod memory;
 mod persistence_context;
 pub mod pinned;
-pub mod progress;
+mod progress;
 mod propagation_error;
 pub mod proxy;
 mod replay;
@@ -35,7 +35,12 @@ pub mod snapshot_queue;
 mod sweep;
 pub mod sync_replication;
 pub mod task;
-pub mod timeseries;
+mod timeseries;
 mod workers;
 
+pub use event::Event;
 pub use persistence_context::PersistenceContext;
+pub use progress::log_progress;
+pub use timeseries::{
+    LabelQuery, STEP_BUDGET, ShardRequest, command_error, latest_of, write_labels, write_last, write_row, write_value,
+};

@@ -1,11 +1,10 @@
 //! The subset of the server's state that the AOF and snapshots use.
 
-use crate::base::host::Host;
-use crate::base::time::Now;
+use crate::base::{Host, Now};
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
-use crate::replication::spool::Sharing;
+use crate::replication::Sharing;
 use crate::state::memory::Memory;
 use crate::state::{Identity, Propagation, Server};
 

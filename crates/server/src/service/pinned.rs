@@ -2,9 +2,7 @@
 //! `cluster-pinned-databases` may exchange data only while the databases in which they differ are empty. This allows
 //! changing the value with a rolling restart.
 
-use crate::base::commit::{PropagationOffset, ReplOffset};
-use crate::base::log;
-use crate::base::pinned::PinnedDatabases;
+use crate::base::{PinnedDatabases, PropagationOffset, ReplOffset, log};
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::replicas::Replica;
 use crate::state::{ClientId, Server};

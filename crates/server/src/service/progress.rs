@@ -1,9 +1,7 @@
 //! Logs the progress of snapshots, loading and full syncs that take long.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::persistence::Persistence;
-use crate::persistence::state::Purpose;
+use crate::base::{MonoTime, log};
+use crate::persistence::{Persistence, Purpose};
 use crate::state::Server;
 
 const INTERVAL_US: u64 = 5_000_000;

@@ -1,8 +1,6 @@
 //! Delivers the replies of the proxy port to its clients, resumes those that waited, and enforces its memory budget.
 
-use crate::base::account::Account;
-use crate::base::commit::CommitEpoch;
-use crate::base::log;
+use crate::base::{Account, CommitEpoch, log};
 use crate::dispatch::{backpressure, write_error};
 use crate::pubsub::Kind;
 use crate::state::client::closing::{self, Holder, Shortage};

@@ -1,8 +1,7 @@
 //! Executes one write of a replication stream or an AOF. Called by `replication` and `load`.
 
 use crate::dispatch::{call, compression};
-use crate::resp::CommandError;
-use crate::resp::spelling::UNLINK_MOVED;
+use crate::resp::{CommandError, UNLINK_MOVED};
 use crate::service::slot_migration::{export, import};
 use crate::state::context::BigArg;
 use crate::state::{ClientIndex, CommandId, Server};

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::config::source_lines::readers_of_config;
+use crate::config::readers_of_config;
 use crate::state::Server;
 
 use super::replication::master;

@@ -2,13 +2,11 @@
 
 use std::path::Path;
 
-use crate::base::commit::CommitEpoch;
 use crate::base::disk::reason;
-use crate::base::host::Host;
 use crate::base::log::{self, Level};
-use crate::config::rewrite::{Extent, Owned};
-use crate::config::source_lines::readers_of_config;
-use crate::persistence::reserve::StateKind;
+use crate::base::{CommitEpoch, Host};
+use crate::config::{Extent, Owned, readers_of_config};
+use crate::persistence::StateKind;
 use crate::pubsub::Kind;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
 use crate::service::sync_replication::SyncContext;

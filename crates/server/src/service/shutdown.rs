@@ -14,9 +14,7 @@
 //! script is a long-running one that is suspended between time slices. A server *claims* its data files, so that no
 //! other server writes to them. `ShutdownRequest` holds the options of SHUTDOWN, such as NOW, FORCE and SAVE.
 
-use crate::base::commit::CommitEpoch;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, MonoTime, log};
 use crate::cluster::wire::Durability;
 use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::claims::Claims;

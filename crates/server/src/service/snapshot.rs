@@ -17,33 +17,24 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::base::account::Account;
 use crate::base::disk::reason;
-use crate::base::host::Host;
 use crate::base::job::Urgency;
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{Account, Host, MonoTime, Now, log};
 use crate::config::{Config, RdbDialect};
 use crate::dispatch::memory::eviction_policy;
-use crate::keyspace::evict::VictimOrder;
-use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
-use crate::persistence::Persistence;
+use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep, VictimOrder};
 use crate::persistence::aof::AofState;
 use crate::persistence::claims::lock_file::DeferredClaim;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::last_run::{SAVE_NUMBER_FIELD, SaveNumber};
-use crate::persistence::pace::Pace;
 use crate::persistence::rdb::encode::{Compression, Form};
-use crate::persistence::rdb::load::REDIS_8_STREAM;
-use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::{AccessNote, ByteSink, RdbOptions, RdbWriter};
-use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
-use crate::persistence::state::{Purpose, Running};
-use crate::replication::spool::Sharing;
+use crate::persistence::rdb::{AccessNote, ByteSink, FileSink, REDIS_8_STREAM, RdbOptions, RdbWriter};
+use crate::persistence::{Pace, Persistence, PieceSink, Purpose, Running, Snapshot, SnapshotEnd, SnapshotOptions};
+use crate::replication::Sharing;
 use crate::service::PersistenceContext;
 use crate::state::memory::{Memory, SCAN_WINDOW_MAX};
 use crate::state::{REDIS_VERSION, Server, VALKEY_VERSION};
-use crate::storage::module::Fidelity;
+use crate::storage::Fidelity;
 
 use super::event::Event;
 use super::{epoch, lineage, progress, workers};
@@ -353,7 +344,7 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
         aux.push((REDIS_8_STREAM, number(1)));
     }
     // This field is present only if the dataset uses features of Redis 8.12.
-    aux.extend(crate::persistence::rdb::redis_8_12::features_field(&server.keyspace));
+    aux.extend(crate::persistence::rdb::features_field(&server.keyspace));
     aux.push(("aof-base", number(usize::from(is_aof_base))));
     aux
 }

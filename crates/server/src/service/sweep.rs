@@ -5,23 +5,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::account::{Account, Charge};
-use crate::base::hash::{KeyHasher, SLOT_BITS};
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
+use crate::base::{Account, Charge, KeyHasher, SLOT_BITS, Slot};
+use crate::cluster::{Cluster, NodeId, SlotSet};
 use crate::dispatch::deliver;
-use crate::keyspace::leases::RecordKind;
-use crate::keyspace::{DbIndex, Freeing, Keyspace, Notify};
+use crate::keyspace::{DbIndex, Freeing, Keyspace, Notify, RecordKind};
 use crate::resp::CommandError;
 use crate::search::Budget;
 use crate::state::migrate::InFlight;
-use crate::state::slot_migration::MoveState;
-use crate::state::{Propagation, Server};
+use crate::state::{MoveState, Propagation, Server};
 
-use super::task::access::Caller;
-use super::task::writes;
+use super::task::{Caller, writes};
 
 /// Estimated nanoseconds to examine a key or an empty bucket.
 const EXAMINE_NS: usize = 50;

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::base::cpu_list::parse_cpu_list;
-use crate::base::host::Host;
 use crate::base::job::Urgency;
+use crate::base::{Host, parse_cpu_list};
 use crate::config::Config;
-use crate::persistence::rdb::writer::RdbWriter;
-use crate::persistence::state::Purpose;
-use crate::persistence::workers::Workers;
+use crate::persistence::rdb::RdbWriter;
+use crate::persistence::{Purpose, Workers};
 use crate::storage::alloc;
 
 use super::PersistenceContext;

@@ -1,8 +1,7 @@
 //! The state of the access hints for one replica (`service::replication::access_hints`).
 
-use crate::base::account::Charge;
-use crate::base::time::MonoTime;
-use crate::keyspace::access_hints::AccessScan;
+use crate::base::{Charge, MonoTime};
+use crate::keyspace::AccessScan;
 
 #[derive(Debug, Default)]
 pub(crate) struct AccessFeed {

@@ -2,11 +2,10 @@
 
 use crate::base::log;
 use crate::cluster;
-use crate::config::AppendFsync;
-use crate::config::{Config, ShutdownFlags};
+use crate::config::{AppendFsync, Config, ShutdownFlags};
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::{AofState, Trust};
-use crate::types::compression::Thresholds;
+use crate::types::Thresholds;
 
 use super::{Server, permission};
 

@@ -1,10 +1,9 @@
 //! The replicas that the cluster could elect in place of this master.
 
 use super::{ClientId, Server};
-use crate::cluster::node::NodeId;
-use crate::cluster::replica_identity::ReplicaIdentity;
+use crate::cluster::{NodeId, ReplicaIdentity};
 use crate::replication::replicas::Replica;
-use crate::state::client::address::ip_of;
+use crate::state::client::ip_of;
 
 impl Server {
     /// The candidates that are online, or in a full sync.

@@ -1,6 +1,6 @@
 //! Shrinks the server's tables and queues after a burst of clients. Called by `node`'s cron.
 
-use crate::base::table::Table;
+use crate::base::Table;
 
 use super::Server;
 

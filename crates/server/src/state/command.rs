@@ -4,7 +4,7 @@ use crate::resp::CommandError;
 use crate::spec::CommandInfo;
 
 use super::ShutdownRequest;
-use super::client::blocking::Block;
+use super::client::Block;
 use super::context::{DataContext, ServerContext};
 use super::scripting::ScriptRequest;
 use super::sliced::SlicedReply;

@@ -8,10 +8,10 @@ use std::fmt::Debug;
 
 use super::{Server, exposure, external_users, next_start};
 use crate::config::file::is_toml;
-use crate::config::rewrite::{Extent, Owned, rewrite_file};
-use crate::config::rewrite_plan::{Changes as ConfigChanges, RewritePlan, SentinelSettings};
-use crate::config::source_lines::{LineSource, SourceLine, config_of};
-use crate::config::{Config, Text};
+use crate::config::{
+    Changes as ConfigChanges, Config, Extent, LineSource, Owned, RewritePlan, SentinelSettings, SourceLine, Text,
+    config_of, rewrite_file,
+};
 
 /// Reads the configuration's files again. An operator may edit them while the server runs.
 pub trait ConfigSource: Debug {

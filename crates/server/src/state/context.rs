@@ -2,10 +2,10 @@
 //! access the whole server.
 
 use crate::acl::User;
-use crate::base::time::{Now, UnixMillis};
+use crate::base::{Now, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, KeyFilter, OnDue};
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 

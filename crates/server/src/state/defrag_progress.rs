@@ -1,7 +1,7 @@
 //! Judges passes of active defragmentation by the memory that they free. Counting moves is not enough: allocations
 //! that share their pages with unmovable ones can be moved forever without freeing a page.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// A pass has a gain if it removes more than `1 / GAIN_DIVISOR` of the wasted memory.
 const GAIN_DIVISOR: usize = 32;

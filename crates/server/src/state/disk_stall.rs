@@ -1,7 +1,6 @@
 //! The state of `service::disk_stall`.
 
-use crate::base::commit::CommitEpoch;
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, MonoTime};
 
 #[derive(Debug, Default)]
 pub struct DiskStall {

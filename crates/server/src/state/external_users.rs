@@ -15,8 +15,7 @@ use super::{Server, permission};
 use crate::acl::file::{parse_user, role_config_line, user_config_line};
 use crate::acl::{DEFAULT_USER, User, roles};
 use crate::base::log;
-use crate::config::rewrite::Owned;
-use crate::config::source_lines::{LineSource, SourceLine};
+use crate::config::{LineSource, Owned, SourceLine};
 
 /// The limit of `ExternalUsers::changed`, for applications that create and delete users continually.
 const CHANGED_NAMES_MAX: usize = 1000;

@@ -10,11 +10,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use crate::base::account::Account;
-use crate::base::time::MonoTime;
+use crate::base::{Account, MonoTime};
 use crate::replication::log;
 use crate::resp::Output;
-use crate::resp::output::spill::Spill;
+use crate::resp::output::Spill;
 use crate::storage::alloc;
 use crate::storage::alloc::thread_allocated_bytes;
 

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::commit::CommitEpoch;
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, MonoTime, Slot};
 use crate::keyspace::DbIndex;
 use crate::storage::alloc::good_size;
 

@@ -8,11 +8,11 @@ pub mod apply;
 pub mod audit;
 mod buffer_memory;
 mod candidates;
-pub mod capacity;
-pub mod certificates;
+mod capacity;
+mod certificates;
 pub mod client;
-pub mod command;
-pub mod config_origin;
+mod command;
+mod config_origin;
 pub mod config_rewrite;
 pub mod context;
 pub(crate) mod defrag_progress;
@@ -20,58 +20,63 @@ pub(crate) mod disk_stall;
 pub mod exec_conditions;
 pub mod exposure;
 pub mod external_users;
-pub mod memory;
+pub(crate) mod memory;
 pub mod metrics;
-pub mod migrate;
+pub(crate) mod migrate;
 pub mod next_start;
 pub(crate) mod older_replicas;
-pub mod overload;
+mod overload;
 pub(crate) mod paid_defrag;
 pub mod peer;
 pub mod permission;
 pub(crate) mod pressure;
-pub mod propagation;
+pub(crate) mod propagation;
 pub mod proxy;
-pub mod replication_state;
-pub mod scan_cursor;
-pub mod scripting;
-pub mod search;
+pub(crate) mod replication_state;
+mod scan_cursor;
+pub(crate) mod scripting;
+pub(crate) mod search;
 pub(crate) mod secrets;
 pub(crate) mod sentinel_group;
-pub mod sliced;
-pub mod slot_migration;
+pub(crate) mod sliced;
+pub(crate) mod slot_migration;
 pub mod slot_transfer;
-pub mod sync_replication;
-pub mod table;
-pub mod tls_sessions;
+pub(crate) mod sync_replication;
+mod table;
+mod tls_sessions;
 pub(crate) mod uploads;
-pub mod workers;
+mod workers;
 
-pub use client::blocking::{Block, Blocking, ReplicaWait, SlotChange, TimeoutReply};
+pub use capacity::shrink_tables;
+pub use certificates::{Certificate, Certificates};
+pub use client::blocking::{Blocking, SlotChange};
 pub use client::pause::{Pause, PauseCause};
-pub use client::{Client, ClientFlags, ClientId, ClientIndex, Clients};
+pub use client::{Block, Client, ClientFlags, ClientId, ClientIndex, Clients, ReplicaWait, TimeoutReply};
 pub use command::{Command, CommandResult, Handler, Outcome, WaitReason};
 pub use context::{DataContext, ServerContext};
+pub use memory::{CONSOLE_BYTES, Usage};
 pub use metrics::stats::Stats;
+pub use migrate::{Target, Transfer};
+pub use overload::{Lane, Ticket, UserIndex};
 pub use propagation::Propagation;
-pub use table::{CommandId, CommandTable, KeyPlace};
+pub use scan_cursor::parse_scan_cursor;
+pub use scripting::{Freeing, ScriptRequest, Scripting};
+pub use sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
+pub use slot_migration::{MoveState, SlotMigration};
+pub use sync_replication::State;
+pub use table::{CommandEntry, CommandId, CommandTable, KeyPlace};
+pub use tls_sessions::{TLS_SESSION_BYTES, tls_session_bytes_max};
+pub use workers::LongWork;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::acl::Acl;
-use crate::base::account::Charge;
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::host::Host;
-use crate::base::link::LinkId;
 use crate::base::one_line::is_line_break;
-use crate::base::rng::Rng;
-use crate::base::time::{MonoTime, Now};
-use crate::cluster::Cluster;
-use crate::cluster::node::{NodeFlags, NodeId};
+use crate::base::{Charge, CommitEpoch, Host, LinkId, MonoTime, Now, PropagationOffset, Rng};
+use crate::cluster::{Cluster, NodeFlags, NodeId};
 use crate::config::Config;
-use crate::keyspace::size_histograms::SizeHistograms;
-use crate::keyspace::{DbIndex, Keyspace, OnDue};
+use crate::keyspace::{DbIndex, Keyspace, OnDue, SizeHistograms};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
@@ -79,7 +84,7 @@ use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::Rule;
 use crate::resp::Output;
 use crate::sentinel::Sentinel;
-use crate::storage::Shared;
+use crate::storage::{Shared, alloc};
 use crate::time_share::Overrun;
 use crate::tracking::Tracking;
 
@@ -339,7 +344,7 @@ pub struct Server {
     pub overrun: Overrun,
     pub disk_stall: disk_stall::DiskStall,
     /// Set by the program if `audit-log` is configured.
-    pub audit_log: Option<std::sync::Arc<audit::queue::AuditLog>>,
+    pub audit_log: Option<std::sync::Arc<audit::AuditLog>>,
     /// The reply to COMMAND in RESP2 and RESP3, once a client has asked for it.
     pub command_replies: [Option<(Shared<Vec<u8>>, Charge)>; 2],
 }
@@ -512,7 +517,7 @@ impl Server {
     pub fn used_memory(&self) -> usize {
         let aside =
             self.memory.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
-        crate::storage::alloc::used_memory().saturating_sub(aside)
+        alloc::used_memory().saturating_sub(aside)
     }
 }
 

@@ -8,8 +8,7 @@ use std::path::Path;
 
 use super::{Server, config_rewrite, exposure, external_users, permission};
 use crate::acl::{DEFAULT_USER, User, file};
-use crate::config::Config;
-use crate::config::source_lines::{SourceLine, config_of};
+use crate::config::{Config, SourceLine, config_of};
 
 /// What a start would find.
 struct NextStart {

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::time::MonoTime;
-use crate::replication::features::{Feature, FeatureSet};
+use crate::base::MonoTime;
+use crate::replication::{Feature, FeatureSet};
 use crate::resp::CommandError;
 
 /// The maximum number of lockouts that are remembered. At this limit, the least recent one is forgotten.

@@ -8,7 +8,7 @@
 //! Deliberately absent: measuring (`service::memory`), moving (`dispatch::defrag`), and waiting
 //! (`dispatch::backpressure`, `service::load`, and `service::replication::replica` for the master's stream).
 
-use crate::storage::pass::{PassDepth, PassGain};
+use crate::storage::{PassDepth, PassGain};
 
 use super::Server;
 

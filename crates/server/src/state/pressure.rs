@@ -1,8 +1,8 @@
 //! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
 //! `service::memory` computes it.
 
-use crate::base::host::Host;
-use crate::storage::headroom::Headroom;
+use crate::base::Host;
+use crate::storage::Headroom;
 
 /// The process is about to be killed once less than `1 / FATAL_RESERVE_DIVISOR` of its limit is left.
 const FATAL_RESERVE_DIVISOR: usize = 128;

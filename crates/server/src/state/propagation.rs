@@ -7,12 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::slot::Slot;
-use crate::base::table::Table;
+use crate::base::{CommitEpoch, PropagationOffset, Slot, Table};
 use crate::keyspace::DbIndex;
-use crate::replication::features::{Feature, FeatureSet};
-use crate::resp::reply::write_command;
+use crate::replication::{Feature, FeatureSet};
+use crate::resp::write_command;
 use crate::storage::alloc;
 
 /// The listeners that get a command.
@@ -76,7 +74,7 @@ pub struct Propagation {
 }
 
 /// The commands of one turn.
-pub struct Run<'a> {
+pub(crate) struct Run<'a> {
     /// The commands as RESP.
     pub(crate) bytes: &'a mut Vec<u8>,
     marks: &'a [(usize, Listeners)],

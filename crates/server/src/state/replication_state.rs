@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::time::MonoTime;
-use crate::replication::spool::Sharing;
+use crate::base::MonoTime;
+use crate::replication::Sharing;
 
 use super::access_feed::AccessFeed;
 use super::older_replicas::OlderReplicas;

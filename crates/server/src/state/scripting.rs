@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::acl::{Acl, DEFAULT_USER};
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::slot::Slot;
-use crate::base::time::Now;
-use crate::keyspace::DbIndex;
-use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MIN;
+use crate::base::{CommitEpoch, Now, PropagationOffset, Slot};
+use crate::keyspace::{DbIndex, LAZYFREE_EFFORT_MIN};
 use crate::resp::output::Mark;
 use crate::resp::{Output, Proto};
-use crate::scripting::user::ScriptUser;
-use crate::scripting::{Engine, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, Sha, Step, Versions, Words};
+use crate::scripting::{
+    Engine, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, ScriptUser, Sha, Step, Versions, Words,
+};
 
 use super::client::{ClientFlags, ClientId, QueuedCommand};
 use super::propagation::Unit;

@@ -5,10 +5,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
-use crate::base::account::Charge;
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
+use crate::base::{Charge, MonoTime, Table};
+use crate::cluster::NodeId;
 use crate::keyspace::indexes::Indexes;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::aggregate;
@@ -42,7 +40,7 @@ pub enum Step<T> {
 }
 
 /// A task that continues in later turns.
-pub struct Running {
+pub(crate) struct Running {
     pub(crate) task: Box<dyn Task>,
     /// The client that is blocked until the task ends, and its command. None for the server's own task.
     pub(crate) caller: Option<(ClientId, CommandId)>,

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::commit::ReplOffset;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset};
 
 /// How long a sentinel or replica counts after it was last seen. Sentinels send INFO every ten seconds.
 const MEMORY_US: u64 = 60_000_000;

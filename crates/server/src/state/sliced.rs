@@ -9,11 +9,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::base::account::Account;
-use crate::base::table::Table;
-use crate::base::texts::Texts;
-use crate::keyspace::retention::Hold;
-use crate::keyspace::{Db, DbIndex, Keyspace};
+use crate::base::{Account, Table, Texts};
+use crate::keyspace::{Db, DbIndex, Hold, Keyspace};
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::{EntryRef, OwnedEntry, Value};
@@ -65,7 +62,7 @@ pub struct SlicedReply {
 pub struct SlicedReplies(Rc<RefCell<VecDeque<Rc<RefCell<Task>>>>>);
 
 /// A reply that is being serialized.
-pub struct Task {
+pub(crate) struct Task {
     pub(crate) call: Call,
     /// None once the reply is complete or abandoned.
     source: Option<SlicedReply>,

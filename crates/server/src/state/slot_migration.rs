@@ -3,15 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::{NodeId, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::base::{CommitEpoch, MonoTime, PropagationOffset, Slot};
+use crate::cluster::{NodeId, NodeKey, SlotSet};
 use crate::keyspace::DbIndex;
-use crate::persistence::slot_stream::SlotStream;
+use crate::persistence::SlotStream;
+use crate::replication::Stream;
 use crate::replication::master_link::write_request;
-use crate::replication::stream::Stream;
 
 use super::client::ClientId;
 

@@ -2,15 +2,11 @@
 //! `service::sync_replication::transfer`.
 
 use super::{DebugSwitches, Server};
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::node::Node;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
+use crate::base::Slot;
+use crate::cluster::{Cluster, Node, NodeId, SlotSet};
 use crate::config::Config;
 use crate::persistence::rdb::functions;
-use crate::replication::sync_replication::Rule;
-use crate::replication::sync_replication::record::{Transfer, TransferStep};
+use crate::replication::sync_replication::{Rule, Transfer, TransferStep};
 use crate::scripting::Libraries;
 use crate::state::sync_replication::SyncReplication;
 

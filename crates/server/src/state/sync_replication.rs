@@ -3,22 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::ClientId;
-use super::metrics::latency::Histogram;
-use super::{Client, ClientFlags, Server};
-use crate::base::commit::CommitEpoch;
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
-use crate::persistence::state_file::StateFile;
-use crate::replication::sync_replication::Rule;
-use crate::replication::sync_replication::follower::Follower;
-use crate::replication::sync_replication::members::Members;
-use crate::replication::sync_replication::proposer::{Proposer, Sponsor};
-use crate::replication::sync_replication::record::{CopyId, Record};
-use crate::replication::sync_replication::stored::{AofMark, Stored};
+use super::metrics::Histogram;
+use super::{Client, ClientFlags, ClientId, Server};
+use crate::base::{CommitEpoch, MonoTime, Slot};
+use crate::cluster::{NodeId, SlotSet};
+use crate::persistence::StateFile;
 use crate::replication::sync_replication::wire::Message;
+use crate::replication::sync_replication::{
+    AofMark, CopyId, Follower, Members, Proposer, Record, Rule, Sponsor, Stored,
+};
 use crate::sentinel::HELLO_CHANNEL;
 
 const LATENCY_PERIOD_US: u64 = 30_000_000;
@@ -220,7 +213,7 @@ pub(crate) struct Timers {
 }
 
 #[derive(Default)]
-pub struct Stats {
+pub(crate) struct Stats {
     pub(crate) commits: u64,
     /// The commit latencies of the current and the previous period. The current one began at `period_began_at`.
     latencies: [Histogram; 2],

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::spec::{Begin, CommandInfo, Find, KeySpec};
 
 use super::command::Command;
-use super::metrics::latency::Histogram;
+use super::metrics::Histogram;
 use super::proxy::Route;
 
 /// The number of a command or subcommand in this table.

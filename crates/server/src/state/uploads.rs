@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::ClientId;
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// An upload has stalled if less than `PROGRESS_BYTES` have arrived in `STALL_US`.
 const PROGRESS_BYTES: usize = 16 * 1024;

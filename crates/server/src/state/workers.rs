@@ -5,9 +5,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
-use crate::base::contain::contain_panic;
-use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
+use crate::base::{Host, contain_panic};
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::alloc;
 use crate::storage::vectors::Site;
@@ -18,7 +17,7 @@ use super::client::ClientId;
 const WORKERS_MAX: usize = 8;
 
 /// The cell in which a worker thread stores its result for the second run of a request (`Outcome::Prepare`).
-pub type Prepared = Arc<OnceLock<Site>>;
+pub(crate) type Prepared = Arc<OnceLock<Site>>;
 
 /// Writes a reply, on any thread.
 pub struct LongWork(pub Box<dyn FnOnce(&mut Reply<'_>) + Send>);
@@ -37,7 +36,7 @@ struct Request {
 }
 
 /// A reply that a worker has computed.
-pub struct Found {
+pub(crate) struct Found {
     /// The client that waits for the reply.
     pub(crate) client: ClientId,
     /// The number that `LongWorks::begin` gave the work.

@@ -7,9 +7,7 @@ use std::ops::Bound;
 
 use smallvec::SmallVec;
 
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
-use crate::base::table::Table;
+use crate::base::{HashSeed, Rng, Table};
 use crate::keyspace::DbIndex;
 use crate::storage::alloc::good_size;
 

@@ -1,8 +1,6 @@
 //! Cases of the lease table that requests cannot produce on demand.
 
-use russet_core::base::hash::KeyOrder;
-use russet_core::base::slot::Slot;
-use russet_core::base::time::MonoTime;
+use russet_core::base::{KeyOrder, MonoTime, Slot};
 use russet_data::keyspace::{DbIndex, Keyspace};
 
 const DB: DbIndex = DbIndex(0);

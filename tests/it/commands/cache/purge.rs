@@ -1,6 +1,6 @@
 //! CACHE.PURGE on one server. `tests/sim/purge.rs` covers clusters.
 
-use russet_core::base::account::Account;
+use russet_core::base::Account;
 
 use super::{AOF, MISS, expect, info, lease, token_of};
 use crate::runner::{TestNode, check, check3};

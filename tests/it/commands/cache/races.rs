@@ -1,6 +1,6 @@
 //! Readers that fill the cache race with writers that update the origin and then invalidate the key.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use super::token_of;
 use crate::runner::{TestNode, render};

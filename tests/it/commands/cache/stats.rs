@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use russet_core::base::account::Account;
-use russet_core::base::rng::Rng;
+use russet_core::base::{Account, Rng};
 use russet_core::storage::alloc;
 use russet_data::keyspace::cache_stats::{Figure, Figures, Report};
 use russet_server::state::metrics::cache_stats::parse;

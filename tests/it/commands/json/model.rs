@@ -1,6 +1,6 @@
 //! Random changes, compared with a model of plain vectors. The sizes cross every threshold of the stored form.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::runner::TestNode;
 

@@ -1,6 +1,6 @@
 //! Replies in both protocols.
 
-use russet_core::resp::parser::split_args;
+use russet_core::resp::split_args;
 
 use crate::runner::{TestNode, encode};
 

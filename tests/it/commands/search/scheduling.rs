@@ -1,6 +1,6 @@
 //! Backfills and long queries run beside other clients; cursors keep their rows.
 
-use russet_core::base::rng::Rng;
+use russet_core::base::Rng;
 
 use crate::runner::{TestNode, encode};
 

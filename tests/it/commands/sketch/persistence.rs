@@ -4,7 +4,7 @@ use std::path::Path;
 
 use russet_core::base::disk::{MemoryDisk, read_all};
 use russet_core::storage::alloc;
-use russet_data::persistence::rdb::reader::Reader;
+use russet_data::persistence::rdb::Reader;
 
 use crate::runner::{TestNode, run};
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::Semaphore;
 
-use crate::state::memory::CONSOLE_BYTES;
+use crate::state::CONSOLE_BYTES;
 use crate::{Error, ErrorKind, Fault, Result};
 
 const USER_BYTES_MAX: usize = 48 << 20;

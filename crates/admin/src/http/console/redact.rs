@@ -5,7 +5,7 @@ use super::words::Words;
 use crate::acl::{Access, User};
 use crate::connection::{Frame, FrameExt};
 use crate::http::prometheus::attribute;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 
 const READ: Access = Access { reads: true, writes: false };
 

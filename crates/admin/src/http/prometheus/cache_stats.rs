@@ -1,7 +1,7 @@
 //! The metrics of CACHE.STATS. The metrics name only the key prefixes that the operator has configured.
 
+use russet_data::keyspace::FACTORS;
 use russet_data::keyspace::cache_stats::{Figure, Figures, Report};
-use russet_data::keyspace::sizing::FACTORS;
 
 use super::Exposition;
 use super::table::Kind::{self, Counter, Gauge};

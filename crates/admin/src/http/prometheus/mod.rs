@@ -11,11 +11,10 @@ use std::fmt::Write;
 use russet_data::keyspace::cache_stats::{Figures, Report, metrics};
 
 use super::state::State;
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::state::Server;
 use crate::state::metrics::field_text::fields;
-use crate::state::metrics::info;
-use crate::state::metrics::latency::Histogram;
+use crate::state::metrics::{Histogram, info};
 use table::{Kind, LISTS, SCALARS};
 
 pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::topology::{abbreviate, all_slots, parse_slots};
 use crate::admin::{Result, bail};
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 use crate::cluster::rdb_file;
 use crate::output::PathContext;
 use crate::text_file;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 pub(crate) const NAME: &str = "manifest.json";
 /// Marks an unfinished backup, and is locked while the backup runs.

@@ -26,16 +26,14 @@ use serde_json::json;
 use super::Seed;
 use crate::admin::address::Address;
 use crate::admin::check::RESTORE_MARKER;
-use crate::admin::connection::Connection;
-use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::{abbreviate, all_slots, common_slots};
-use crate::admin::{Result, bail};
+use crate::admin::{Connection, Node, Result, Survey, bail};
 use crate::cluster::rdb_file::RdbFile;
 use crate::output::{BYTES, Outcome, PathContext, bar, counted, note};
 use crate::session::Session;
 use manifest::{Backup, Entry, SlotCounts, shard_files};
 use retention::{Census, History};
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 use schedule::{Backups, Schedule};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);

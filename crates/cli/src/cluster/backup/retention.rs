@@ -14,12 +14,11 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 
 use super::manifest::{Backup, RecordedFall, SlotCounts};
-use crate::admin::Result;
-use crate::admin::survey::Survey;
 use crate::admin::topology::{abbreviate, common_slots, parse_slots};
+use crate::admin::{Result, Survey};
 use crate::cluster::rdb_file::RdbFile;
 use crate::output::counted;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 const FALL_DIVISOR: u64 = 10;
 const RECOVERY_DIVISOR: u64 = 2;

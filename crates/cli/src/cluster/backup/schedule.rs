@@ -17,8 +17,7 @@ use serde_json::json;
 
 use super::manifest::{self, Backup};
 use super::retention::{Census, History};
-use crate::admin::Result;
-use crate::admin::survey::{Node, Survey};
+use crate::admin::{Node, Result, Survey};
 use crate::output::{PathContext, counted, note};
 use crate::session::Deadline;
 use crate::text_file;

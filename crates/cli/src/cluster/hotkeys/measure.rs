@@ -8,14 +8,11 @@ use std::time::{Duration, Instant};
 use futures_util::future::select;
 
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{Error, Result};
+use crate::admin::{Client, Error, Fields, Frame, FrameExt, Node, Result};
 use crate::config::words::split_words;
 use crate::signals::Interruption;
 use crate::spec::Flags;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// More keys than the report lists, so that a key is rarely cut off on only some nodes of its shard.
 const KEYS_PER_NODE: &str = "32";

@@ -12,14 +12,12 @@ use futures_util::future::join_all;
 
 use super::Seed;
 use crate::admin::address::Address;
-use crate::admin::connection::Frame;
-use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
-use crate::admin::{Error, Result, bail};
+use crate::admin::{Error, Frame, Node, Result, Survey, bail};
 use crate::output::Outcome;
 use crate::session::Session;
 use crate::signals::Interruption;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 use load::{Load, Shard};
 use measure::{Measurement, Meter};
 

@@ -3,9 +3,7 @@
 
 use super::Arguments;
 use super::source::Source;
-use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{Error, Result, bail};
+use crate::admin::{Connection, Error, Frame, FrameExt, Node, Result, bail};
 use crate::search::catalog::{Catalog, Words};
 use crate::session::Session;
 

@@ -7,15 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::target::{Layout, Policy};
 use crate::base::crc::crc64;
-use crate::base::slot::{SLOTS, Slot};
-use crate::search::Budget;
-use crate::search::index::Index;
+use crate::base::{SLOTS, Slot};
 use crate::search::schema::{Definition, KeyType};
+use crate::search::{Budget, Index};
 use crate::storage::alloc::{self, good_size};
 use crate::storage::{EntryRef, OwnedEntry, Type};
 use crate::types::hash::{HashRef, next_field_expiry};
-use crate::types::timeseries::read_series;
-use russet_protocols::cluster::slots::SlotSet;
+use crate::types::read_series;
+use russet_protocols::cluster::SlotSet;
 
 /// A key's share of the key table, whose segments are at least 63 % full.
 const TABLE_BYTES_PER_KEY: u64 = 14;

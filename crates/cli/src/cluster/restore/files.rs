@@ -7,7 +7,7 @@ use crate::admin::{Result, bail};
 use crate::cluster::backup::list;
 use crate::cluster::backup::manifest::{self, Backup, Entry};
 use crate::cluster::rdb_file;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 #[derive(Clone)]
 pub(super) struct SourceFile {

@@ -3,8 +3,7 @@
 
 use super::Arguments;
 use super::target::Target;
-use crate::admin::connection::{Connection, FrameExt};
-use crate::admin::{Result, bail};
+use crate::admin::{Connection, FrameExt, Result, bail};
 use crate::search::catalog::{self, Catalog, INDEXES_MAX};
 use crate::session::Session;
 

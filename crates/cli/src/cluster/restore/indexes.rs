@@ -1,9 +1,7 @@
 //! Reads, drops and creates the definitions of the target's search indexes.
 
 use super::{MARKER, unless_refused};
-use crate::admin::Result;
-use crate::admin::connection::{Connection, Frame, FrameExt};
-use crate::admin::survey::Node;
+use crate::admin::{Connection, Frame, FrameExt, Node, Result};
 use crate::search::catalog::{self, Catalog, Change, Words};
 use crate::session::Session;
 

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use russet_server::dispatch::script_libraries::add_library;
 
 use super::source::Source;
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{FrameExt, Node, Result, bail};
 use crate::session::Session;
 use crate::tools;
 

@@ -19,11 +19,7 @@ use super::source::Source;
 use super::target::Target;
 use super::writer::encode_payload;
 use crate::admin::address::Address;
-use crate::admin::client::Client;
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::group::listed_replicas;
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{ErrorKind, Result};
+use crate::admin::{Client, ErrorKind, Frame, FrameExt, Node, Result, Survey, listed_replicas};
 use crate::storage::{Encoding, NewValue, OwnedEntry, Type};
 
 /// Ends the value if the target also has keys that the restore has not written.

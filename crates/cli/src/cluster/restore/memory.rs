@@ -4,10 +4,7 @@ use indicatif::HumanBytes;
 
 use super::demand::Demand;
 use super::target::INPUT_LIMITS;
-use crate::admin::capacity::Capacity;
-use crate::admin::client::Fields;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Capacity, Fields, Node, Result, bail};
 
 /// Covers the error of a `Demand`, together with `1 / MARGIN_DIVISOR` of it, and a partly received request.
 const MARGIN_BYTES: u64 = 128 << 10;

@@ -24,9 +24,7 @@ use futures_util::future::{join, try_join, try_join_all};
 
 use super::Seed;
 use crate::admin::check::RESTORE_MARKER as MARKER;
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Error, Result, bail};
+use crate::admin::{Error, Frame, FrameExt, Node, Result, Survey, bail};
 use crate::output::{BYTES, Outcome, bar, counted};
 use crate::session::{Session, unacknowledged_bytes};
 use marker::{Holder, Marker};

@@ -5,9 +5,7 @@ use futures_util::future::try_join_all;
 
 use super::source::Source;
 use super::target::Target;
-use crate::admin::connection::Connection;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Connection, Node, Result, bail};
 use crate::output::{BYTES, bar};
 use crate::resp::client::write_request;
 use crate::session::Session;

@@ -12,20 +12,20 @@ use super::writer::encode_payload;
 use super::{Arguments, MARKER};
 use crate::admin::topology::all_slots;
 use crate::admin::{Result, bail};
+use crate::base::HashSeed;
 use crate::base::crc::crc64;
-use crate::base::hash::HashSeed;
 use crate::base::sha::sha256_hex;
 use crate::cluster::backup::manifest;
 use crate::cluster::rdb_file::RdbFile;
 use crate::key_filter::KeyFilter;
 use crate::output::{BYTES, bar};
-use crate::persistence::rdb::build::BuildLimits;
+use crate::persistence::rdb::BuildLimits;
 use crate::search::catalog::Catalog;
 use crate::search::schema::Definition;
 use crate::storage::{EntryRef, Value};
-use crate::types::compression::Codec;
+use crate::types::Codec;
 use crate::types::hash::next_field_expiry;
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 /// Values smaller than this stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not
 /// measured.

@@ -12,20 +12,18 @@ use tokio::task::JoinHandle;
 
 use super::Arguments;
 use crate::admin::address::Address;
-use crate::admin::client::Fields;
-use crate::admin::connection::{Connection, Frame};
-use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Fault, Result, bail};
+use crate::admin::{Connection, Error, ErrorKind, Fault, Fields, Frame, Node, Result, bail};
 use crate::base::crc::crc64;
 use crate::output::counted;
+use crate::persistence::rdb;
 use crate::persistence::rdb::encode::{self, Compression, Form};
 use crate::persistence::rdb::version_of;
+use crate::resp::TEMPLATE_RESTORE;
 use crate::resp::client::write_request;
-use crate::resp::spelling::TEMPLATE_RESTORE;
-use crate::service::cluster::failback::RESTORE_CLIENT_NAME;
+use crate::service::cluster::RESTORE_CLIENT_NAME;
 use crate::session::Session;
 use crate::storage::EntryRef;
-use crate::types::hash_template::has_sorted_template;
+use crate::types::has_sorted_template;
 
 const BATCH_BYTES: usize = 64 << 10;
 const OK: &[u8] = b"+OK\r\n";
@@ -249,7 +247,7 @@ pub(super) async fn announce_restore(session: &Session<'_>, master: &Node) -> Re
 
 /// Replaces `payload` with the value in the format of DUMP, but uncompressed, which saves CPU time on both ends.
 pub(super) fn encode_payload(payload: &mut Vec<u8>, entry: EntryRef<'_>) {
-    if let Some(blessed) = crate::persistence::rdb::redis_8_12::dump_with_blessing(entry) {
+    if let Some(blessed) = rdb::dump_with_blessing(entry) {
         *payload = blessed;
         return;
     }

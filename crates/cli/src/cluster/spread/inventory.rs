@@ -5,12 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
 
-use crate::admin::Result;
-use crate::admin::capacity::Capacity;
-use crate::admin::client::Client;
-use crate::admin::placement::Server;
-use crate::admin::settings::Settings;
-use crate::admin::survey::{Node, Survey};
+use crate::admin::{Capacity, Client, Node, Result, Server, Settings, Survey};
 use crate::cluster::early_election;
 
 pub(super) struct Inventory<'a> {

@@ -11,9 +11,7 @@ use futures_util::future::join_all;
 
 use super::failover::{self, promote};
 use super::{Seed, join, placement};
-use crate::admin::placement::Repair;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Node, Repair, Result, bail};
 use crate::output::{Outcome, counted};
 use crate::session::Session;
 use inventory::Inventory;

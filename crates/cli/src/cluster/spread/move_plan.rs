@@ -2,10 +2,7 @@
 
 use super::inventory::Inventory;
 use crate::admin::peer_access::{self, Purpose};
-use crate::admin::placement::{Domain, Layout, Move, Repair, Shard};
-use crate::admin::settings::{ReplicaKind, RequiredReplicas};
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Domain, Layout, Move, Node, Repair, ReplicaKind, RequiredReplicas, Result, Shard, bail};
 use crate::cluster::{early_election, join};
 use crate::output::counted;
 use crate::session::Session;

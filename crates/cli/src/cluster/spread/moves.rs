@@ -6,9 +6,7 @@ use super::inventory::Inventory;
 use super::move_plan;
 use crate::admin::address::Address;
 use crate::admin::check::LAG_BYTES_MAX;
-use crate::admin::placement::{Layout, Move};
-use crate::admin::survey::{Node, Survey};
-use crate::admin::{Result, bail};
+use crate::admin::{Layout, Move, Node, Result, Survey, bail};
 use crate::output::note;
 use crate::session::Session;
 

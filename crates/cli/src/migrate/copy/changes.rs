@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::scope::Scope;
 use crate::base::number::parse_i64;
 use crate::spec::Flags;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 /// If the set of changed keys exceeds this many bytes, it is discarded and the source is scanned again.
 const SET_BYTES_MAX: usize = 16 << 20;

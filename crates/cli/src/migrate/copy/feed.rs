@@ -16,16 +16,13 @@ use super::Job;
 use super::changes::{Changes, Parser};
 use super::side::Masters;
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::{Connection, FrameExt};
-use crate::admin::survey::Node;
-use crate::admin::{Error, Result, bail};
+use crate::admin::{Client, Connection, Error, Fields, FrameExt, Node, Result, bail};
 use crate::migrate::capacity;
 use crate::migrate::facts::{is_unavailable, optional};
 use crate::output::note;
 use crate::reply::send;
 use crate::session::concurrently;
-use crate::state::table::CommandTable;
+use crate::state::CommandTable;
 
 const DIRECTIVE: &str = "notify-keyspace-events";
 /// The value of `notify-keyspace-events` that the copy sets, in the form that CONFIG GET returns.

@@ -5,9 +5,7 @@ use std::cell::Cell;
 use indicatif::HumanBytes;
 
 use super::Job;
-use crate::admin::client::Fields;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Fields, Node, Result, bail};
 use crate::migrate::capacity;
 
 pub(super) const REMEDIES: &str = "raise its maxmemory, add shards, or for a cache pass --allow-eviction";

@@ -2,9 +2,8 @@
 
 use super::Job;
 use super::side::{Masters, Side};
-use crate::admin::Result;
 use crate::admin::hidden_keys::{self, hides_keys};
-use crate::admin::survey::Node;
+use crate::admin::{Node, Result};
 use crate::session::concurrently;
 
 /// A key that the source hides would be neither copied nor missed by the verification.

@@ -32,6 +32,7 @@ use super::Arguments;
 use super::facts::is_unavailable;
 use super::throttle::Throttle;
 use crate::admin::{Result, bail};
+use crate::base::number;
 use crate::output::{Outcome, counted, note};
 use crate::session::Options;
 use crate::signals::interruption;
@@ -204,6 +205,6 @@ impl Job<'_> {
 }
 
 fn parse_rate(text: &str) -> std::result::Result<u64, &'static str> {
-    let bytes = crate::base::number::parse_memory(text.as_bytes());
+    let bytes = number::parse_memory(text.as_bytes());
     bytes.ok().filter(|bytes| *bytes >= 1000).ok_or("expected a size of at least 1k, such as 20mb")
 }

@@ -4,10 +4,8 @@ use bytes::Bytes;
 
 use super::Job;
 use super::lane::Lane;
-use crate::admin::Result;
-use crate::admin::connection::{Frame, FrameExt};
-use crate::admin::survey::Node;
-use crate::base::slot::Slot;
+use crate::admin::{Frame, FrameExt, Node, Result};
+use crate::base::Slot;
 use crate::migrate::keys::Database;
 use crate::migrate::stream::{self, field};
 use crate::migrate::value::{self, MISSING, Pages, Value};

@@ -5,8 +5,7 @@ use bytes::Bytes;
 use super::Job;
 use super::side::Side;
 use super::window::{self, Window};
-use crate::admin::Result;
-use crate::admin::survey::Node;
+use crate::admin::{Node, Result};
 use crate::migrate::keys::{Database, Scan};
 
 pub(super) struct Rounds<'a> {

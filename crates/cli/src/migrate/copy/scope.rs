@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::CopyArguments;
-use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Node, Result, bail};
 use crate::key_filter::KeyFilter;
 use crate::migrate::keys::databases;
 

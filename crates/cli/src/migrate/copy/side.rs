@@ -6,10 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join;
 
 use crate::admin::address::Address;
-use crate::admin::client::{Client, Fields};
-use crate::admin::connection::FrameExt;
-use crate::admin::survey::Node;
-use crate::admin::{Error, ErrorKind, Fault, Result, bail};
+use crate::admin::{Client, Error, ErrorKind, Fault, Fields, FrameExt, Node, Result, bail};
 use crate::endpoint::Endpoint;
 use crate::key_scan;
 use crate::migrate::facts::{is_master, is_same, optional};
@@ -17,7 +14,7 @@ use crate::migrate::layout::SWAP_HINT;
 use crate::migrate::sentinel::Sentinel;
 use crate::migrate::value::unix_ms;
 use crate::session::{Deadline, Options, Session, concurrently, unacknowledged_bytes};
-use russet_protocols::cluster::slots::SlotSet;
+use russet_protocols::cluster::SlotSet;
 
 pub(super) struct Side<'a> {
     pub(super) session: Session<'a>,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Job;
 use super::side::{Masters, Side};
-use crate::admin::survey::Node;
-use crate::base::slot::{SLOTS, Slot};
+use crate::admin::Node;
+use crate::base::{SLOTS, Slot};
 use crate::migrate::capacity;
 use crate::migrate::keys::SCAN_COUNT_MAX;
 

@@ -1,6 +1,6 @@
 use super::*;
+use crate::base::Rng;
 use crate::base::glob::{Case, is_match};
-use crate::base::rng::Rng;
 use crate::config::rewrite::{Extent, rewrite_file};
 use crate::config::rewrite_plan::RewritePlan;
 use crate::config::{DIRECTIVES, Flags, SavePoint, SavePoints, Text};

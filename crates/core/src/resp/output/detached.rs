@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Output, Piece, SHARE_MIN};
-use crate::base::account::{Account, Charge, Ledger};
+use crate::base::{Account, Charge, Ledger};
 use crate::storage::shared::OutputString;
 use crate::storage::{Shared, alloc};
 
@@ -139,7 +139,7 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn detached_bytes_keep_their_order_and_never_pass_the_sendable_limit() {

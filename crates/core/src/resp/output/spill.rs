@@ -5,18 +5,15 @@
 //! The event loop writes and reads the files itself, because it cannot yield within a command. Deliberately absent: the
 //! process's limit and the choice of clients (`service::memory`).
 
-use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
 
 use super::{HEADER_MAX, Output, Piece};
 use crate::base::disk::{self, Disk};
-use crate::base::disk_budget::{Content, DiskBudget};
-use crate::base::log;
-use crate::base::temp_file::TempFile;
+use crate::base::{Content, DiskBudget, TempFile, log};
 use crate::storage::{alloc, arena};
 
 /// An output that holds less memory than this is not spilled.
@@ -364,8 +361,8 @@ impl fmt::Debug for Extent {
 #[cfg(all(test, not(miri)))]
 mod tests {
     use super::*;
+    use crate::base::Rng;
     use crate::base::disk::MemoryDisk;
-    use crate::base::rng::Rng;
     use crate::resp::output::Detached;
     use crate::resp::{Proto, Reply};
     use crate::storage::Shared;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 const LIMITS: SliceLimits = SliceLimits { sparse_max: 10, dense_min: 5 };
 

@@ -5,15 +5,14 @@
 //!
 //! Fields that expire are also listed in order of time, in a tree of (expiry, hash) that exists only while there are any.
 
-pub mod entry;
-pub mod segment;
+mod entry;
+mod segment;
 
 use super::cursor::{SHORT_CURSOR_BITS, is_short};
 use super::directory::{Directory, Segment, end_of, keep_least};
 use super::mover::{Mover, NodePlace};
 use super::zset::score_tree::ScoreTree;
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
+use crate::base::{HashSeed, Rng};
 use segment::{DEPTH_MAX, DictSegment, Role, Upsert};
 
 pub use entry::FieldRef;

@@ -10,7 +10,7 @@
 //! without any can be copied and freed without scanning its entries.
 
 use super::entry::{FieldRef, KIND_EXPIRING, KIND_FIELD, KIND_LARGE, NEVER, Parts, unpack, unpack_field};
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use crate::storage::block::{Block, capacity_for};
 use crate::storage::directory::Segment;
 use crate::storage::large;

@@ -1,7 +1,7 @@
 //! Tests of entries.
 
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::ByteRegion;
 use crate::storage::mover::{Mover, NodePlace};
 

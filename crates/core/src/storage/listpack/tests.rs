@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use std::collections::VecDeque;
 
 fn text(element: Element<'_>) -> Vec<u8> {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::listpack::tests::random_text;
 
 #[derive(Clone, Debug, PartialEq)]

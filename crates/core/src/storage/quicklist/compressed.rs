@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use super::node::Node;
 use crate::base::lzf;
+use crate::storage::alloc;
 use crate::storage::mover::Mover;
 use crate::storage::region::ByteRegion;
 use crate::storage::shared::Shared;
@@ -55,6 +56,6 @@ impl Compressed {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Compressed>() + crate::storage::alloc::good_size(self.stored.len())
+        size_of::<Compressed>() + alloc::good_size(self.stored.len())
     }
 }

@@ -28,7 +28,7 @@ use crate::storage::size_sample::SizeSample;
 use node::Node;
 use spine::{Slot, Spine};
 
-pub use iter::Iter;
+pub(crate) use iter::Iter;
 
 /// How big the nodes of a list may get: `list-max-listpack-size`, and the threshold that DEBUG
 /// QUICKLIST-PACKED-THRESHOLD sets.

@@ -9,7 +9,7 @@
 mod additions;
 mod group;
 mod id;
-pub mod lookup;
+mod lookup;
 mod node;
 pub mod trimmed;
 
@@ -24,6 +24,7 @@ use super::size_sample::SizeSample;
 pub use additions::Additions;
 pub use group::{Consumer, ConsumerGroup, Name, Pending};
 pub use id::StreamId;
+pub use lookup::EntryLookup;
 pub use node::{Entries, Entry, Node, NodeLimits};
 
 /// The number of nodes defragmented in one step, which is a few tens of KiB.

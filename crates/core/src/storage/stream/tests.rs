@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::listpack::tests::random_text;
 
 type Model = BTreeMap<StreamId, Vec<Vec<u8>>>;

@@ -12,7 +12,7 @@ use super::super::cursor::is_short;
 use super::Table;
 use super::segment::SIZES;
 use super::walk::bucket_position;
-use crate::base::hash::KeyOrder;
+use crate::base::KeyOrder;
 
 const POSITION_BITS: u32 = 48;
 const SIZE_BITS: u32 = 4;

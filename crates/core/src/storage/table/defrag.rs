@@ -75,8 +75,7 @@ fn prefetch_entries(segment: SegmentPtr, index: usize, mover: &Mover) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
-    use crate::base::rng::Rng;
+    use crate::base::{HashSeed, Rng};
     use crate::storage::{Encoding, NewValue, Type, Value};
 
     /// Returns the freed bytes.

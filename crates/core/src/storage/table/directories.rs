@@ -7,9 +7,7 @@
 
 use super::super::prefetch::prefetch;
 use super::{SIZES, SegmentPtr};
-use crate::base::hash::SLOT_BITS;
-use crate::base::rng::Rng;
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{Rng, SLOT_BITS, SLOTS, Slot};
 
 /// The number of consecutive slots that share a subtotal of keys.
 const BLOCK: usize = 128;

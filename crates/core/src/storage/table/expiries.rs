@@ -13,7 +13,7 @@ use super::super::entry::{EntryMut, EntryRef, RawEntry};
 use super::super::prefetch::prefetch;
 use super::segment::{Header, OVERFLOW, SegmentPtr};
 use super::{Table, growth::DEPTH_MAX};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 const STRIPES: usize = 12;
 /// The number of segments whose cache misses overlap in `take_expired`.
@@ -281,8 +281,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
-    use crate::base::slot::Slot;
+    use crate::base::{HashSeed, KeyHasher, KeyOrder, Slot};
     use crate::storage::{NewValue, Type};
 
     fn new_table(order: KeyOrder) -> Table {

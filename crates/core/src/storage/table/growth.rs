@@ -4,8 +4,7 @@ use super::super::entry::EntryRef;
 use super::super::prefetch::prefetch;
 use super::segment::{SIZES, SLOTS, SegmentPtr, mark_parity, put, size_for};
 use super::{Directories, Directory, PARITY, Table};
-use crate::base::hash::{KeyOrder, SLOT_BITS};
-use crate::base::slot::SLOTS as HASH_SLOTS;
+use crate::base::{KeyOrder, SLOT_BITS, SLOTS as HASH_SLOTS};
 
 pub(super) const DEPTH_MAX: u32 = 40;
 /// The maximum number of entries per segment that `reserve` plans for, and the maximum number of segments that it

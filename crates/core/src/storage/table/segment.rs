@@ -8,7 +8,7 @@ use std::ptr::NonNull;
 use super::super::alloc::good_size;
 use super::super::entry::RawEntry;
 use super::expiries::Bounds;
-use crate::base::hash::SLOT_BITS;
+use crate::base::SLOT_BITS;
 
 pub(super) const SLOTS: usize = 7;
 /// The bucket counts through which a segment grows; after the last, it splits. Including the header, each size is a

@@ -3,8 +3,7 @@
 use super::segment::{PARITY, SegmentPtr};
 use super::walk::hash_after;
 use super::{EntryRef, Table, prefetch, tag_of};
-use crate::base::hash::{KeyHasher, SLOT_BITS};
-use crate::base::slot::Slot;
+use crate::base::{KeyHasher, SLOT_BITS, Slot};
 
 /// The prefetch distance, in buckets.
 const AHEAD: usize = 3;
@@ -113,7 +112,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
+    use crate::base::{HashSeed, KeyHasher, KeyOrder};
     use crate::storage::{NewValue, Type};
 
     fn add(table: &mut Table, key: &str) {

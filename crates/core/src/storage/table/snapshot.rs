@@ -176,8 +176,7 @@ mod tests {
 
     use super::super::SLOTS;
     use super::STEP_BYTES;
-    use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
-    use crate::base::rng::Rng;
+    use crate::base::{HashSeed, KeyHasher, KeyOrder, Rng};
     use crate::storage::{Encoding, EntryRef, NewValue, Table, Type, Value};
 
     fn number_of(entry: EntryRef<'_>) -> i64 {

@@ -1,9 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
-use crate::base::slot::{SLOTS as HASH_SLOTS, Slot};
+use crate::base::{HashSeed, Rng, SLOTS as HASH_SLOTS, Slot};
 use crate::storage::Value;
 
 const ORDERS: [KeyOrder; 2] = [KeyOrder::ByHash, KeyOrder::BySlot];

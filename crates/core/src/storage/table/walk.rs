@@ -10,9 +10,7 @@ use super::super::owned::OwnedEntry;
 use super::super::prefetch::prefetch;
 use super::Table;
 use super::segment::{AWAY, OVERFLOW, PARITY, SLOTS, SegmentPtr};
-use crate::base::hash::{KeyOrder, SLOT_BITS};
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
+use crate::base::{KeyOrder, Rng, SLOT_BITS, Slot};
 
 impl Table {
     /// Visits every entry, in hash order.

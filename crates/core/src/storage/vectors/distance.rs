@@ -294,7 +294,7 @@ mod avx2 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn an_approximate_dot_product_stays_within_its_error_bound() {

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::{Kernel, Stored, VectorSet, halves};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::prefetch::prefetch;
 
 /// Marks the end of a list of links.

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::ordered::OrderedMap;
 use super::shared::Shared;
 use super::stream::Name;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 use distance::Product;
 pub use distance::Quantization;

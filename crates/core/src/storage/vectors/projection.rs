@@ -82,7 +82,7 @@ impl Projection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn the_fast_transform_multiplies_by_the_matrix() {

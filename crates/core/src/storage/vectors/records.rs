@@ -182,7 +182,7 @@ impl<T: Clone> Records<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn agrees_with_a_vec_and_clones_do_not_change() {

@@ -6,7 +6,7 @@ use super::distance::{FloatProduct, GROUP, squared_differences};
 use super::halves::{self, Half, Halves};
 use super::records::{RECORDS_MAX, Records};
 use super::{Filter, Kernel, Measure, Metric, Name, Near, Quantization, Shape, Stored, VectorSet, compare_ns};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::storage::prefetch::prefetch;
 
 /// Below this cosine distance, one minus the dot product has lost too many digits to cancellation.

@@ -8,8 +8,7 @@ use super::Zset;
 use super::score_index::ScoreIndex;
 use super::score_leaf::{MEMBERS_MAX, ScoreLeaf, compare};
 use super::score_tree::ScoreTree;
-use crate::base::hash::HashSeed;
-use crate::base::texts::Texts;
+use crate::base::{HashSeed, Texts};
 
 /// The maximum number of members that the builder accepts. It bounds the temporary memory, which is 16 bytes per
 /// member.
@@ -102,7 +101,7 @@ impl ZsetBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn a_built_set_holds_its_members_and_accepts_changes() {

@@ -1,17 +1,19 @@
 //! `Zset`: a large sorted set. A tree holds the members in order (`score_tree`); an index finds a member's score
 //! (`score_index`) by its hash alone, so that each member is stored once. A snapshot needs only the tree.
 
-pub mod builder;
+mod builder;
 pub(crate) mod score_index;
 pub(crate) mod score_leaf;
 pub(crate) mod score_tree;
+
+pub use builder::ZsetBuilder;
 
 use std::ops::{Bound, Range};
 
 use super::cursor::{SHORT_CURSOR_BITS, is_short};
 use super::directory::keep_least;
 use super::mover::{Mover, NodePlace};
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 use score_index::ScoreIndex;
 use score_tree::ScoreTree;
 
@@ -250,7 +252,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn score_from(rng: &mut Rng, whole: bool) -> f64 {
         let n = rng.below(2000) as f64 - 1000.0;

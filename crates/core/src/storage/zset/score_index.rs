@@ -336,7 +336,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn assert_same(index: &ScoreIndex, model: &BTreeMap<u32, Vec<f64>>) {
         index.check_invariants();

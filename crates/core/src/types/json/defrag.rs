@@ -8,8 +8,8 @@ use std::ops::Range;
 use super::Document;
 use super::document::Node;
 use super::tree::Child;
-use crate::storage::Shared;
-use crate::storage::mover::{Mover, NodePlace};
+use crate::storage::mover::NodePlace;
+use crate::storage::{Mover, Shared};
 
 const STEP_BYTES: usize = 32 * 1024;
 

@@ -20,7 +20,7 @@ mod decoding;
 mod defrag;
 mod document;
 mod format;
-pub mod limits;
+mod limits;
 mod number;
 mod packed;
 mod parse;
@@ -40,9 +40,8 @@ pub use precision::Precision;
 pub use update::{Condition, Growth, Write};
 pub use value::{Container, Items, Kind, Value};
 
-use crate::storage::module::{FieldWriter, ModuleValue};
-use crate::storage::mover::{Mover, NodePlace};
-use crate::storage::{EntryRef, Type};
+use crate::storage::mover::NodePlace;
+use crate::storage::{EntryRef, FieldWriter, ModuleValue, Mover, Type};
 
 use super::module::{self, ModuleType};
 

@@ -1,6 +1,6 @@
 //! Loads the encoding versions of `ReJSON-RL`.
 
-use crate::storage::module::FieldReader;
+use crate::storage::FieldReader;
 
 use super::builder::Builder;
 use super::decoding::{MALFORMED, TOO_DEEP, finite, utf8};

@@ -8,10 +8,8 @@
 //! ```
 
 use crate::base::murmur::{murmur32, murmur64a};
-use crate::storage::Type;
-use crate::storage::module::{FieldReader, FieldWriter};
-use crate::storage::mover::Mover;
-use crate::storage::paged::PagedBytes;
+use crate::base::number;
+use crate::storage::{FieldReader, FieldWriter, Mover, PagedBytes, Type};
 
 use super::{Budget, CreateError, DEFRAGMENTED_LAYERS_MAX, HeaderReader, Layered, Sketch, push};
 
@@ -205,7 +203,7 @@ impl Bloom {
             let bytes = layer.bitmap.len();
             let bits = layer.bits();
             let Shape { hashes, capacity, items, .. } = layer.shape;
-            let ratio = crate::base::number::format_g(layer.shape.error_rate, 6);
+            let ratio = number::format_g(layer.shape.error_rate, 6);
             format!(
                 "bytes:{bytes} bits:{bits} hashes:{hashes} hashwidth:{width} capacity:{capacity} size:{items} ratio:{ratio}"
             )

@@ -6,11 +6,7 @@
 //! A sketch with counters of four bytes is written as version 0.
 
 use crate::base::murmur::murmur32;
-use crate::storage::Shared;
-use crate::storage::Type;
-use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
-use crate::storage::mover::Mover;
-use crate::storage::paged::PagedBytes;
+use crate::storage::{FieldReader, FieldWriter, ModuleValue, Mover, PagedBytes, Shared, Type};
 
 use super::{Budget, CreateError, Sketch};
 

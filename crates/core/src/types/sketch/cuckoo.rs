@@ -9,10 +9,7 @@
 use smallvec::SmallVec;
 
 use crate::base::murmur::murmur64a;
-use crate::storage::Type;
-use crate::storage::module::{FieldReader, FieldWriter};
-use crate::storage::mover::Mover;
-use crate::storage::paged::{PagedBytes, is_zero};
+use crate::storage::{FieldReader, FieldWriter, Mover, PagedBytes, Type, is_zero};
 
 use super::{Budget, CreateError, DEFRAGMENTED_LAYERS_MAX, HeaderReader, Layered, Sketch};
 

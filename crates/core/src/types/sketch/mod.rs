@@ -5,17 +5,21 @@
 //! Every value is a pure function of its serialized form and the writes that follow, so replicas stay identical.
 
 pub mod bloom;
-pub mod count_min;
+mod count_min;
 pub mod cuckoo;
-pub mod tdigest;
-pub mod topk;
+mod tdigest;
+mod topk;
 
-use crate::storage::Type;
-use crate::storage::address_space;
-use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
-use crate::storage::mover::{Mover, NodePlace};
-use crate::storage::paged::{EXTENT_BYTES, OutOfMemory, PagedBytes};
-use crate::storage::{EntryMut, EntryRef, NewValue, Shared};
+pub use count_min::{CELL_SIZE, CountMin, has_sized_cells};
+pub use tdigest::{Distribution, TDigest};
+pub use topk::{DEPTH_MAX, INCREMENT_MAX, K_MAX, TopK, TopKParameters};
+
+use crate::storage::mover::NodePlace;
+use crate::storage::paged::OutOfMemory;
+use crate::storage::{
+    EXTENT_BYTES, EntryMut, EntryRef, Fidelity, FieldReader, FieldWriter, ModuleValue, Mover, NewValue, PagedBytes,
+    Shared, Type, address_space,
+};
 
 use super::module::{self, ModuleType};
 

@@ -10,9 +10,7 @@
 
 use std::sync::OnceLock;
 
-use crate::storage::Type;
-use crate::storage::module::{FieldReader, FieldWriter};
-use crate::storage::mover::Mover;
+use crate::storage::{FieldReader, FieldWriter, Mover, Type};
 
 use super::{Budget, CreateError, Sketch};
 

@@ -12,10 +12,7 @@
 use std::sync::Arc;
 
 use crate::base::murmur::{murmur32, murmur64a};
-use crate::storage::Type;
-use crate::storage::module::{FieldReader, FieldWriter};
-use crate::storage::mover::Mover;
-use crate::storage::paged::PagedBytes;
+use crate::storage::{FieldReader, FieldWriter, Mover, PagedBytes, Type};
 
 use super::{Budget, CreateError, Sketch};
 

@@ -3,10 +3,9 @@
 
 mod rdb;
 
-use crate::storage::module::{FieldWriter, ModuleValue};
-use crate::storage::mover::{Mover, NodePlace};
+use crate::storage::mover::NodePlace;
 use crate::storage::vectors::VectorSet;
-use crate::storage::{EntryMut, EntryRef, NewValue};
+use crate::storage::{EntryMut, EntryRef, FieldWriter, ModuleValue, Mover, NewValue};
 
 use super::module::{self, ModuleType};
 

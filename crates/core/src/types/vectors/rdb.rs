@@ -11,8 +11,8 @@
 //! Redis also writes a flag with the level, and the worst link after each list. Russet omits both, and Redis can read
 //! such files.
 
-use crate::storage::module::{FieldReader, FieldWriter};
 use crate::storage::vectors::{LOADED_LEVEL_MAX, Loader, Projection, Quantization, Shape, VectorSet};
+use crate::storage::{FieldReader, FieldWriter};
 
 use super::{DIM_MAX, M_MAX, M_MIN};
 

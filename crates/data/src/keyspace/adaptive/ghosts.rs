@@ -7,7 +7,7 @@
 //! ```
 
 use super::model::History;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::keyspace::footprint;
 
 const PAGE_SLOTS: usize = 256;

@@ -13,7 +13,7 @@ pub(super) use model::Model;
 use super::evict::{Candidate, VICTIMS_PER_BATCH, offer};
 use super::lru::AccessNotes;
 use super::{Db, DbIndex, Keyspace, KnownKey, footprint};
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 
 /// The model's clock also ticks at this interval, so that keys age even while nothing is inserted.
 const TICK_MS: u64 = 60_000;

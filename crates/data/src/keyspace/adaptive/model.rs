@@ -12,7 +12,7 @@
 //! ```
 
 use super::ghosts::Ghosts;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::keyspace::lru::LFU_INIT;
 use crate::storage::alloc::good_size;
 

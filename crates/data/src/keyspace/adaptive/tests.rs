@@ -1,6 +1,5 @@
 use super::*;
-use crate::base::hash::KeyOrder;
-use crate::base::rng::Rng;
+use crate::base::{KeyOrder, Rng};
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::KeepTtl;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};

@@ -2,7 +2,7 @@
 //! report. No figure is kept between reports, so loading, flushing or migrating keys cannot invalidate any.
 
 use super::report::{Figure, Report};
-use crate::base::rng::Rng;
+use crate::base::Rng;
 use crate::keyspace::{Keyspace, footprint};
 use crate::storage::EntryRef;
 use crate::storage::table::Table;

@@ -3,7 +3,7 @@
 
 use super::prefixes::Prefixes;
 use super::report::Figure;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 /// The number of events at the start of each second that are all sampled.
 const EXACT_EVENTS: u32 = 32;

@@ -1,6 +1,6 @@
 //! Learns which beginnings many key names share, whatever their separators and wherever their IDs stand.
 
-use crate::config::prefixes::PREFIX_BYTES_MAX;
+use crate::config::PREFIX_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Stands for an ID in a shape.
@@ -164,7 +164,7 @@ fn is_separator(byte: &u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn ids_are_replaced() {

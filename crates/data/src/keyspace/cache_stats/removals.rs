@@ -3,7 +3,7 @@
 
 use super::KeyId;
 use super::report::Figure;
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 use crate::keyspace::footprint;
 
 /// The target number of existing keys in the sample. The table then holds eight removal records per sampled key.

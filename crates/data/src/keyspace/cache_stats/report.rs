@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
-use crate::config::prefixes::PREFIXES_MAX;
+use crate::config::PREFIXES_MAX;
 
 use super::prefixes::AUTOMATIC_MAX;
 

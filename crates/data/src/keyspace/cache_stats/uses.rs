@@ -3,7 +3,7 @@
 
 use super::report::Curve;
 use super::{Cause, KeyId};
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 use crate::keyspace::sizing::{Item, Setup, Sizing};
 use crate::keyspace::{DbIndex, KeyspaceStats, footprint};
 use crate::storage::EntryRef;

@@ -4,8 +4,7 @@
 //! so reading every key once decompresses nothing. Decompressed strings form a CLOCK queue: a string that was not read
 //! between two visits is compressed again.
 
-use crate::base::rng::Rng;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, Rng};
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::storage::alloc::good_size;
 use crate::storage::{EntryMut, Shared, Type, Value};

@@ -4,14 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::base::account::Charge;
-use crate::base::contain::contain_panic;
-use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
-use crate::storage::arena::use_data_arena;
-use crate::storage::compressed::{Compressed, Predecessor};
-use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
-use crate::types::compression::{Codec, prefix_hash};
+use crate::base::{Charge, Host, contain_panic};
+use crate::storage::{Compressed, EntryRef, Object, Predecessor, Shared, Type, Value, alloc, use_data_arena};
+use crate::types::{Codec, prefix_hash};
 
 use super::Record;
 

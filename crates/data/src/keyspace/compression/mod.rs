@@ -13,13 +13,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::base::account::{Account, Ledger};
-use crate::base::host::Host;
-use crate::base::time::MonoTime;
-use crate::storage::compressed::{CompressedRef, Predecessor, Totals};
-use crate::storage::{EntryMut, NewValue, Object, Type, Value};
-use crate::types::compression::{Codec, Thresholds};
-use crate::types::string;
+use crate::base::{Account, Host, Ledger, MonoTime};
+use crate::storage::{CompressedRef, EntryMut, NewValue, Object, Predecessor, Totals, Type, Value};
+use crate::types::{Codec, Thresholds, string};
 
 use super::slot_import::Arrivals;
 use super::{DbIndex, DbState, Keyspace};

@@ -4,7 +4,7 @@
 use super::{Keyspace, find};
 use crate::storage::alloc::good_size;
 use crate::storage::{NewValue, Type, Value};
-use crate::types::compression::prefix_hash;
+use crate::types::prefix_hash;
 
 /// The most by which a compressed string, with its headers, is longer than the plain one.
 const EXPANSION_BYTES_MAX: usize = 64;

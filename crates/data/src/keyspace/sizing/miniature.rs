@@ -2,8 +2,7 @@
 //! cache, and evicts by the same scores.
 
 use super::sample::{NONE, Sample};
-use crate::base::rng::Rng;
-use crate::base::time::UnixMillis;
+use crate::base::{Rng, UnixMillis};
 use crate::keyspace::adaptive::Model;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
 use crate::keyspace::s3fifo::{Queues, Verdict};

@@ -1,5 +1,5 @@
 use super::*;
-use crate::base::hash::KeyOrder;
+use crate::base::KeyOrder;
 use crate::keyspace::evict::VictimOrder;
 use crate::keyspace::{AccessPolicy, DbIndex, KeepTtl, Keyspace};
 use crate::storage::{NewValue, Type};

@@ -14,10 +14,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::contain::contain_panic;
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
+use crate::base::{CommitEpoch, PropagationOffset, contain_panic, log};
 use crate::persistence::call_count::CallCount;
 
 use super::lineage;
@@ -314,11 +313,7 @@ fn pin(disk: &dyn Disk, pin: &Pin, calls: &CallCount) -> Result<(), PinFailure> 
     for (from, to) in &pin.links {
         if let Err(error) = disk.link(from, to) {
             let why = reason(&error);
-            crate::base::log::warning(&format!(
-                "BACKUP: can't hard-link {} into {}: {why}",
-                from.display(),
-                to.display()
-            ));
+            log::warning(&format!("BACKUP: can't hard-link {} into {}: {why}", from.display(), to.display()));
             return Err(PinFailure::Link);
         }
     }
@@ -349,7 +344,7 @@ impl BackgroundJob {
     /// Enters the failed state, logs the error, and publishes it for `Background::take_failure`.
     fn fail(&mut self, what: &str, error: &io::Error) {
         self.has_disk_failed = true;
-        crate::base::log::warning(&format!("{what}: {}", reason(error)));
+        log::warning(&format!("{what}: {}", reason(error)));
         *locked(&self.shared.failure) = Some(reason(error));
     }
 
@@ -448,10 +443,7 @@ impl BackgroundJob {
             // The new files are in effect even if writing this manifest fails, because the next start detects that the
             // obsolete files are gone.
             if let Err(error) = cleaned.persist_counted(&*self.disk, &self.shared.calls) {
-                crate::base::log::warning(&format!(
-                    "Cannot remove obsolete files from the AOF manifest: {}",
-                    reason(&error)
-                ));
+                log::warning(&format!("Cannot remove obsolete files from the AOF manifest: {}", reason(&error)));
             }
         }
         Ok(())

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, reason};
 use crate::persistence::rdb;
-use crate::persistence::rdb::load::{LoadOptions, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
+use crate::persistence::rdb::{LoadOptions, RdbLoader, Reader};
 
 use super::manifest::{Manifest, path_of};
 
@@ -450,8 +449,7 @@ impl Scan {
 mod tests {
     use super::*;
     use crate::base::disk::MemoryDisk;
-    use crate::base::hash::HashSeed;
-    use crate::base::time::UnixMillis;
+    use crate::base::{HashSeed, UnixMillis};
     use crate::persistence::convert;
 
     #[derive(Default)]

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64_with_seed};
 
 use crate::base::disk::Disk;
-use crate::persistence::rdb::writer::ByteSink;
+use crate::persistence::rdb::ByteSink;
 
 /// The prefix of a checksum annotation.
 pub(super) const PREFIX: &[u8] = b"#SUM:";

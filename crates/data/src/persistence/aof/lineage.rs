@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::base::disk::{Disk, append_all, parent, reason};
 use crate::base::log;
-use crate::persistence::rdb::writer::ByteSink;
+use crate::persistence::rdb::ByteSink;
 
 use super::manifest::{Manifest, Names};
 

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use crate::base::disk::{Disk, reason};
 use crate::base::log;
 use crate::persistence::load::{LoadSource, Loaded, RdbSource};
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
+use crate::persistence::rdb;
+use crate::persistence::rdb::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader, Reader};
 use crate::persistence::workers::Workers;
 
 use super::checksum::SharedChecksum;
@@ -219,7 +219,7 @@ impl AofSource {
         let stream = self.disk.open(&file.path).map_err(failed)?;
         let size = self.disk.size(&file.path).map_err(failed)?;
         let stream = self.checksum.reader(stream, size);
-        if !crate::persistence::rdb::has_signature(&head) {
+        if !rdb::has_signature(&head) {
             return Ok(Section::Commands(self.command_reader(file, size, Vec::new(), stream, 0)));
         }
         log::notice(if name.contains(".base.") {

@@ -18,7 +18,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::quote::quoted;
-use crate::resp::parser::split_args;
+use crate::resp::split_args;
 
 /// The maximum line length, including the line ending.
 const LINE_MAX: usize = 1024;

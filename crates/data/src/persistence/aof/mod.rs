@@ -6,26 +6,31 @@
 //! is distrusted: no more commands are written to it, and only a rewrite, which creates a new base, recovers from that.
 //! `service::aof` makes and lists the transitions of `AofState` and `Trust`.
 
-pub mod background;
-pub mod check;
-pub mod checksum;
-pub mod lineage;
-pub mod loader;
-pub mod manifest;
-pub mod position;
-pub mod reader;
-pub mod rewrite;
-pub mod successor;
-pub mod writer;
+mod background;
+mod check;
+mod checksum;
+mod lineage;
+mod loader;
+mod manifest;
+mod position;
+mod reader;
+mod rewrite;
+mod successor;
+mod writer;
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::time::MonoTime;
+pub use background::{Background, Commit, NewManifest, Order, Pin, PinFailure, sync_names};
+pub use check::{Check, Console, Mode};
+pub use checksum::SharedChecksum;
+pub use lineage::{Comparison, Files, Lineage, Relation};
+pub use loader::{AofSource, FileToLoad, TornEnd};
+pub use manifest::{Manifest, Names, path_of};
+pub use position::{LAST_KNOWN_FIELD, Position};
+pub use reader::{CommandBatch, CommandReader, Source, Stop};
+pub use rewrite::CommandSink;
+pub use successor::Successor;
+pub use writer::Writer;
 
-use background::{Background, NewManifest, Order};
-use checksum::SharedChecksum;
-use lineage::Lineage;
-use manifest::{Manifest, Names};
-use writer::Writer;
+use crate::base::{CommitEpoch, MonoTime, PropagationOffset};
 
 /// Whether the AOF is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

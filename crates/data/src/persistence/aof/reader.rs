@@ -16,8 +16,8 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::base::PinnedDatabases;
 use crate::base::number::parse_u64;
-use crate::base::pinned::PinnedDatabases;
 use crate::persistence::pinned;
 use crate::storage::Shared;
 

@@ -11,26 +11,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::reader::ARGUMENT_MAX;
 
 use crate::keyspace::{DbIndex, SnapshotPiece};
-use crate::persistence::rdb::encode;
-use crate::persistence::rdb::writer::ByteSink;
+use crate::persistence::rdb::{ByteSink, encode};
 use crate::persistence::snapshot::PieceSink;
-use crate::resp::spelling::TEMPLATE_HMSET;
+use crate::resp::TEMPLATE_HMSET;
 use crate::search::catalog::{Catalog, Words};
-use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
-use crate::storage::loan::LentString;
-use crate::storage::paged::is_zero;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
-use crate::storage::{EntryRef, Object, Type, Value};
+use crate::storage::{EntryRef, INDEX_MAX, LentString, Object, Order, Type, Value, is_zero};
 use crate::types::hash::{HashRef, next_field_expiry};
-use crate::types::hash_template::has_sorted_template;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
 use crate::types::sketch::bloom::Bloom;
 use crate::types::sketch::cuckoo::Cuckoo;
 use crate::types::sketch::{self, Layered, Sketch};
 use crate::types::zset::ZsetRef;
-use crate::types::{array, module, stream, subkey};
+use crate::types::{array, has_sorted_template, module, stream, subkey};
 
 /// The maximum number of elements per command.
 const ITEMS_MAX: usize = 64;

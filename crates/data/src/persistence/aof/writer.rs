@@ -8,8 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::base::disk::{DiskFile, reason};
-use crate::base::log;
-use crate::base::pinned::PinnedDatabases;
+use crate::base::{PinnedDatabases, log};
 use crate::persistence::pinned;
 
 use super::checksum::Checksum;

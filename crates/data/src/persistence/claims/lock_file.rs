@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::disk::{Disk, FileLock};
-use crate::persistence::rdb::writer::ByteSink;
+use crate::persistence::rdb::ByteSink;
 
 pub(super) struct LockFile {
     path: PathBuf,

@@ -1,24 +1,21 @@
 //! Builds entries from decoded elements, on any thread, for RESTORE and loading. A small collection is built at once,
 //! and a large one element by element.
 
-use crate::base::hash::HashSeed;
-use crate::base::texts::Texts;
+use crate::base::{HashSeed, Texts};
 use crate::config::Config;
-use crate::storage::array::{Array, SliceLimits};
-use crate::storage::dict::Dict;
-use crate::storage::module::ModuleValue;
 use crate::storage::packed::{self, Item};
-use crate::storage::quicklist::{NodeLimits, Quicklist};
 use crate::storage::stream::Stream;
-use crate::storage::zset::Change;
-use crate::storage::zset::builder::ZsetBuilder;
-use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Shared, Type, Value, listpack};
+use crate::storage::zset::{Change, ZsetBuilder};
+use crate::storage::{
+    Array, Dict, Encoding, ModuleValue, NewValue, NodeLimits, Object, OwnedEntry, Quicklist, Shared, SliceLimits, Type,
+    Value, listpack,
+};
 use crate::types::hash::{self, FieldTtl};
-use crate::types::hash_template::{TemplateRange, entry_with_template};
 use crate::types::list::{self, End};
-use crate::types::list_compression::compress_list;
 use crate::types::set::{self, SetLimits};
-use crate::types::{Limits, array, string, subkey, zset};
+use crate::types::{
+    Limits, TemplateRange, array, compress_list, entry_with_template, module, stream, string, subkey, zset,
+};
 
 use super::reader::LONG_BYTES;
 
@@ -118,21 +115,21 @@ impl Head<'_> {
 
 /// A duplicate element in a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Duplicate;
+pub(crate) struct Duplicate;
 
 /// Builds the entry for a stream.
 pub(crate) fn stream_entry(head: Head<'_>, stream: Stream) -> OwnedEntry {
-    head.entry(Type::Stream, crate::types::stream::new_value(stream))
+    head.entry(Type::Stream, stream::new_value(stream))
 }
 
 /// Builds the entry for an array.
 pub(crate) fn array_entry(head: Head<'_>, array: Array) -> OwnedEntry {
-    head.entry(Type::Array, crate::types::array::new_value(array))
+    head.entry(Type::Array, array::new_value(array))
 }
 
 /// Builds the entry for a value of a module type.
 pub(super) fn module_entry(head: Head<'_>, type_: Type, value: Box<dyn ModuleValue>) -> OwnedEntry {
-    head.entry(type_, crate::types::module::new_value(value))
+    head.entry(type_, module::new_value(value))
 }
 
 /// Builds the entry for a string.

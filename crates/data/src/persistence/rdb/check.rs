@@ -1,7 +1,7 @@
 //! Checks an RDB file by decoding, counting and discarding every key, without building a keyspace. The output matches
 //! that of redis-check-rdb, for tools that parse it.
 
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 
 use super::UNEXPECTED_EOF;
 use super::load::{Item, LoadError, RdbLoader};

@@ -5,7 +5,7 @@ use super::redis_8_12::COMMANDS_IN_RDB;
 use super::{BadFormat, UNEXPECTED_EOF};
 use crate::base::number::parse_u64;
 use crate::keyspace::DbIndex;
-use crate::persistence::aof::reader::CommandBatch;
+use crate::persistence::aof::CommandBatch;
 
 const MALFORMED: &str = "a malformed command between the keys";
 

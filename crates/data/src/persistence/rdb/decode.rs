@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::Texts;
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
-use crate::base::texts::Texts;
-use crate::storage::adoption::with_large_entry;
-use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
-use crate::storage::headroom::Headroom;
-use crate::storage::listpack::{self, Element};
-use crate::storage::module::TOO_LARGE;
-use crate::storage::{OwnedEntry, Type, intset};
+use crate::storage::listpack::{self, Element, backlen};
+use crate::storage::{
+    Array, Headroom, INDEX_MAX, Item, OwnedEntry, TEXT_BYTES_MAX, TOO_LARGE, Type, intset, with_large_entry,
+};
 use crate::types::hash::EXPIRE_AT_MAX;
+use crate::types::restore_template;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
@@ -311,7 +310,7 @@ impl Decoder {
     fn hash_with_template(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let mut entry = self.hash_of_pairs(reader, head)?;
         if let Some(entry) = &mut entry {
-            crate::types::hash_template::restore_template(&mut entry.edit());
+            restore_template(&mut entry.edit());
         }
         Ok(entry)
     }
@@ -649,7 +648,7 @@ fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &m
 }
 
 fn check_listpack(reader: &Reader<'_>, blob: &mut Vec<u8>) -> Result<(), BadFormat> {
-    if let Some(wide) = crate::storage::listpack::backlen::widened(blob) {
+    if let Some(wide) = backlen::widened(blob) {
         *blob = wide;
     }
     listpack::validate(blob).map(drop).map_err(|bad| reader.bad(bad.what))

@@ -2,21 +2,17 @@
 
 use std::cell::RefCell;
 
-use crate::base::{crc, lzf};
-use crate::storage::array::Item;
+use crate::base::{crc, lzf, number};
 use crate::storage::listpack::backlen::{DISPUTED_BYTES_MIN, is_disputed};
 use crate::storage::listpack::{self, Element};
-use crate::storage::loan::LentString;
-use crate::storage::module::{Chunks, Fidelity, ModuleValue};
-use crate::storage::quicklist::NodeRef;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
-use crate::storage::{Encoding, EntryCopy, EntryRef, Object, Type, Value};
+use crate::storage::{
+    Chunks, Encoding, EntryCopy, EntryRef, Fidelity, Item, LentString, ModuleValue, NodeRef, Object, Type, Value,
+};
 use crate::types::hash::{Field, HashRef, next_field_expiry};
-use crate::types::hash_template::is_table_template;
 use crate::types::set::SetRef;
-use crate::types::set_expiry::Member;
 use crate::types::zset::{Direction, ZsetRef};
-use crate::types::{array, stream, subkey};
+use crate::types::{Member, array, is_table_template, stream, subkey};
 
 use super::{code, element, module, version_of};
 
@@ -329,7 +325,7 @@ impl<O: Out> Writer<'_, O> {
 
     fn string(&mut self, bytes: &[u8]) {
         if bytes.len() <= 11
-            && let Some(number) = crate::base::number::parse_i64(bytes)
+            && let Some(number) = number::parse_i64(bytes)
             && self.int(number)
         {
             return;
@@ -452,8 +448,7 @@ impl<O: Out> Writer<'_, O> {
             }
             return;
         }
-        let pairs: Vec<_> =
-            zset.iter().map(|(member, score)| (member, crate::base::number::format_f64(score))).collect();
+        let pairs: Vec<_> = zset.iter().map(|(member, score)| (member, number::format_f64(score))).collect();
         self.blob(&listpack::from_elements(
             pairs.iter().flat_map(|(member, score)| [*member, Element::from_text(score.as_bytes())]),
         ));

@@ -3,8 +3,8 @@
 use crate::base::log;
 use crate::search::catalog::Catalog;
 use crate::search::schema::rdb;
-use crate::search::vocabulary::{load_dictionaries, save_dictionaries};
-use crate::storage::module::FieldReader;
+use crate::search::{load_dictionaries, save_dictionaries};
+use crate::storage::FieldReader;
 use crate::types::module::{name_of, rdb_id, version_of};
 
 use super::encode::{self, Compression, Out};

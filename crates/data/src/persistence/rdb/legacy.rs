@@ -96,7 +96,7 @@ pub(crate) fn zipmap(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     const ZIPLIST: &[u8] =
         b"\x18\x00\x00\x00\x13\x00\x00\x00\x04\x00\x00\x02hi\x04\xf3\x02\xfe\x85\x03\xc0\xe8\x03\xff";

@@ -3,18 +3,14 @@
 use std::io;
 
 use crate::base::disk::reason;
-use crate::base::hash::KeyHasher;
-use crate::base::log;
-use crate::base::pinned::PinnedDatabases;
-use crate::base::time::UnixMillis;
-use crate::keyspace::load::LoadedKey;
+use crate::base::{KeyHasher, PinnedDatabases, UnixMillis, log};
 use crate::keyspace::lru::AccessNotes;
-use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
-use crate::persistence::aof::reader::CommandBatch;
+use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy, LoadedKey};
+use crate::persistence::aof::CommandBatch;
 use crate::persistence::pinned;
 use crate::search::catalog::Catalog;
-use crate::storage::module::TOO_LARGE;
-use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, expect_templates};
+use crate::storage::TOO_LARGE;
+use crate::storage::template::{TEMPLATE_HINT_FIELD, expect_templates};
 use crate::types::module;
 
 use super::build::{BuildLimits, Head};
@@ -621,7 +617,7 @@ impl<'a> RdbLoader<'a> {
         self.kind = Some(kind);
         self.key.clear();
         self.reader.string_to(&mut self.key)?;
-        if self.key.len() > crate::storage::entry::KEY_BYTES_MAX {
+        if self.key.len() > crate::storage::KEY_BYTES_MAX {
             return Err(self.reader.bad("a key of 4 GiB or more").into());
         }
         self.doing = Doing::ReadValue;
@@ -699,7 +695,7 @@ mod tests {
     use crate::persistence::convert;
 
     fn loader(bytes: &[u8]) -> RdbLoader<'_> {
-        let options = convert::load_options(crate::base::hash::HashSeed::new(1), 16, UnixMillis(1_700_000_000_000));
+        let options = convert::load_options(crate::base::HashSeed::new(1), 16, UnixMillis(1_700_000_000_000));
         RdbLoader::new(Reader::of_bytes(bytes), options)
     }
 
@@ -719,7 +715,7 @@ mod tests {
     fn preallocation_is_bounded_for_a_stream_of_unknown_length() {
         let resize = [&[opcode::RESIZE_DB, 0x81][..], &[0x7f; 8], &[0]].concat();
         let bytes = [&b"REDIS0011"[..], &resize.repeat(3), &[opcode::EOF], &[0; 8]].concat();
-        let options = convert::load_options(crate::base::hash::HashSeed::new(1), 16, UnixMillis(1_700_000_000_000));
+        let options = convert::load_options(crate::base::HashSeed::new(1), 16, UnixMillis(1_700_000_000_000));
         let mut loader = RdbLoader::new(Reader::of_stream(Box::new(std::io::Cursor::new(bytes)), None), options);
         let mut room = 0;
         while let Some(item) = loader.next_item().expect("a whole file") {

@@ -2,25 +2,33 @@
 //! with a two-byte version and an eight-byte CRC-64. <https://rdb.fnordig.de/file_format.html> describes the older
 //! types.
 
-pub mod build;
+mod build;
 pub mod check;
 mod commands;
 mod compressed;
 pub mod decode;
 pub mod encode;
 pub mod functions;
-pub mod indexes;
-pub mod legacy;
-pub mod load;
+mod indexes;
+mod legacy;
+mod load;
 pub mod module;
-pub mod reader;
-pub mod redis_8_12;
+mod reader;
+mod redis_8_12;
 mod roaring;
-pub mod save;
+mod save;
 mod skip;
 pub mod sliced_dump;
 mod stream;
-pub mod writer;
+mod writer;
+
+pub use build::{BuildLimits, Building, Head};
+pub use indexes::read_payload;
+pub use load::{Item, LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
+pub use reader::Reader;
+pub use redis_8_12::{COMMANDS_IN_RDB, dump_with_blessing, features_field, is_intact_payload, is_newer_payload};
+pub use save::FileSink;
+pub use writer::{AccessNote, ByteSink, RdbOptions, RdbWriter};
 
 /// The oldest RDB version that Russet writes. Every server since Redis 7.0 reads it.
 pub(crate) const VERSION_OLDEST: u16 = 10;

@@ -1,9 +1,8 @@
 //! The RDB envelope of module values: the type's id, tagged fields, and an end tag.
 
 use crate::base::lzf;
-use crate::storage::module::{Chunks, Fidelity, FieldReader, FieldWriter, ModuleValue, TOO_LARGE};
-use crate::storage::paged::PagedBytes;
-use crate::storage::{EntryRef, Type};
+use crate::storage::{Chunks, EntryRef, Fidelity, FieldReader, FieldWriter, ModuleValue, PagedBytes, TOO_LARGE, Type};
+use crate::types::is_newer_series;
 use crate::types::module::{self, ModuleType};
 
 use super::build::BuildLimits;
@@ -45,9 +44,7 @@ pub(super) fn write_snapshot(
 /// The ID of the type, with the oldest encoding version that can hold the value.
 fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
     ModuleType::of(type_).expect("a module type").rdb_id
-        + u64::from(
-            crate::types::sketch::count_min::has_sized_cells(value) || crate::types::timeseries::is_newer_series(value),
-        )
+        + u64::from(crate::types::sketch::has_sized_cells(value) || is_newer_series(value))
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.

@@ -4,10 +4,8 @@
 use std::borrow::Cow;
 use std::io::Read;
 
-use crate::base::lzf_stream::LzfStream;
-use crate::base::{crc, lzf};
-use crate::storage::module::TOO_LARGE;
-use crate::storage::paged::PagedBytes;
+use crate::base::{LzfStream, crc, lzf};
+use crate::storage::{PagedBytes, TOO_LARGE};
 
 use super::compressed::{Codec, Frame, FrameInput};
 use super::{BadFormat, UNEXPECTED_EOF};

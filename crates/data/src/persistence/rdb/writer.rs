@@ -18,17 +18,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::base::account::{Account, Charge, Ledger};
-use crate::base::time::UnixMillis;
-use crate::base::{crc, log, lzf};
+use crate::base::{Account, Charge, Ledger, UnixMillis, crc, log, lzf};
 use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru};
 use crate::persistence::pinned;
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::persistence::workers::{Pending, Workers};
 use crate::search::catalog::Catalog;
-use crate::storage::module::Fidelity;
-use crate::storage::template::hint::{TEMPLATE_HINT_FIELD, TemplateHints};
-use crate::storage::{Encoding, EntryCopy, Type};
+use crate::storage::template::{TEMPLATE_HINT_FIELD, TemplateHints};
+use crate::storage::{Encoding, EntryCopy, Fidelity, Type};
 
 use super::encode::{self, Compression, Form, Out};
 use super::redis_8_12::{FEATURES_FIELD, VERSION_REDIS_8_12};

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use memchr::memmem::Finder;
 
 use crate::base::glob::{self, Case};
-use crate::base::posix_regex::{BACKREFERENCE, PATTERN_BYTES_MAX, PosixRegex};
+use crate::base::{BACKREFERENCE, PATTERN_BYTES_MAX, PosixRegex};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;

@@ -5,12 +5,11 @@ mod read;
 
 use crate::base::number::parse_i64;
 use crate::keyspace::{Db, Notify};
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::Type;
-use crate::storage::array::{Array, INDEX_MAX, SliceLimits, TEXT_BYTES_MAX};
+use crate::storage::{Array, INDEX_MAX, SliceLimits, TEXT_BYTES_MAX, Type};
 use crate::types::array;
 use crate::types::stream::parse_part;
 

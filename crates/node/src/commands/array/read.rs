@@ -2,15 +2,16 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
-use crate::base::long_double::LongDouble;
+use crate::base::LongDouble;
 use crate::base::number::parse_i64;
 use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::integer as parse_integer;
-use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::array::{Array, Item, Order};
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Header, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step,
+};
+use crate::storage::{Array, Item, Order};
 use crate::types::array;
 
 use super::{ARRAY, READ, index, lookup, reply_index};

@@ -2,12 +2,14 @@
 
 use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
-use crate::keyspace::leases::Fallback;
+use crate::keyspace::Fallback;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
-use crate::state::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
-use crate::state::{ServerContext, TimeoutReply, permission};
+use crate::state::{
+    Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome, ServerContext, TimeoutReply,
+    permission,
+};
 use crate::storage::Type;
 
 use super::may_keep_record;

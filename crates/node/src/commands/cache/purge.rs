@@ -4,7 +4,7 @@ use crate::acl::{Context, Denied};
 use crate::resp::CommandError;
 use crate::service::cache_purge;
 use crate::service::search::protocol::Prefix;
-use crate::service::task::access::Caller;
+use crate::service::task::Caller;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, Handler, ServerContext, permission};
 

@@ -1,6 +1,6 @@
 //! The commands that end a lease: CACHE.SET, CACHE.ABSENT, CACHE.INVALIDATE and CACHE.RELEASE.
 
-use crate::base::time::{MonoTime, UnixMillis};
+use crate::base::{MonoTime, UnixMillis};
 use crate::commands::string::expiration::{Base, Expiration, Unit};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::resp::CommandError;

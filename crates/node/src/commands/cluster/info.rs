@@ -1,8 +1,7 @@
 //! CLUSTER's subcommands that report on nodes, links and the state of the cluster.
 
 use super::cluster_of;
-use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeKey};
-use crate::cluster::{ClientTransport, Cluster, Endpoint};
+use crate::cluster::{ClientTransport, Cluster, Endpoint, MYSELF, Node, NodeFlags, NodeKey};
 use crate::commands::help;
 use crate::config::EndpointType;
 use crate::resp::{CommandError, Reply};

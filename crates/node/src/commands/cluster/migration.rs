@@ -3,16 +3,13 @@
 
 use super::slots::accept_loss_of_last_slot;
 use super::{check_count, cluster_of};
-use crate::cluster::node::{MYSELF, NodeId, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::cluster::{MYSELF, NodeId, NodeKey, SlotSet};
 use crate::resp::CommandError;
 use crate::service::slot_migration::import::Proposal;
-use crate::service::slot_migration::leftovers::is_trimming;
-use crate::service::slot_migration::{MigrationContext, export, export_redis, import, tasks};
+use crate::service::slot_migration::{MigrationContext, export, export_redis, import, is_trimming, tasks};
 use crate::spec::*;
-use crate::state::client::blocking::{Block, TimeoutReply};
-use crate::state::slot_migration::SlotMigration;
-use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::state::client::{Block, TimeoutReply};
+use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, SlotMigration};
 
 const FLAGS: Flags = Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE);
 

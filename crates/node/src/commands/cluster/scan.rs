@@ -2,16 +2,15 @@
 //! the tag. A node resumes at the offset if the fingerprint matches its own key order, and otherwise restarts the slot.
 
 use super::cluster_of;
-use crate::base::slot::{SLOTS, Slot};
-use crate::cluster::slots::SlotSet;
+use crate::base::{SLOTS, Slot};
+use crate::cluster::SlotSet;
 use crate::commands::elements::scan_cursor;
 use crate::commands::generic::scan::{Walk, expire_separately};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
 use crate::state::proxy::cursor::{self, TABLE_OFFSET_BITS};
-use crate::state::scan_cursor::parse_scan_cursor;
-use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, parse_scan_cursor};
 use crate::storage::Type;
 
 pub(super) const CLUSTERSCAN: Command = Command {

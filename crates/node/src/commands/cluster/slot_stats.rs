@@ -2,7 +2,7 @@
 
 use super::cluster_of;
 use super::slots::parse_slot;
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 use crate::config::SlotStats;
 use crate::keyspace::DbIndex;
 use crate::resp::CommandError;

@@ -1,14 +1,13 @@
 //! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
 use super::{cluster_of, done};
+use crate::base::Slot;
 use crate::base::number::parse_u64;
-use crate::base::slot::Slot;
-use crate::cluster::node::MYSELF;
-use crate::cluster::{Cluster, SlotAction};
+use crate::cluster::{Cluster, MYSELF, SlotAction};
 use crate::commands::replication::log_role_request;
 use crate::resp::CommandError;
 use crate::service::cluster::{repair, setslot};
-use crate::service::slot_migration::leftovers::end_leftovers_in;
+use crate::service::slot_migration::end_leftovers_in;
 use crate::service::sync_replication;
 use crate::service::sync_replication::SyncContext;
 use crate::spec::*;
@@ -459,7 +458,7 @@ pub(super) fn parse_slot_ranges(argv: &[&[u8]], name: &'static str) -> Result<Ve
         }
         slots.extend((first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)));
         // This many slots must include duplicates, which is an error, so stop expanding.
-        if slots.len() > 2 * crate::base::slot::SLOTS {
+        if slots.len() > 2 * crate::base::SLOTS {
             break;
         }
     }

@@ -1,13 +1,14 @@
 //! CLIENT: the subcommands that list, inspect, configure and close connections.
 
-use crate::base::commit::CommitEpoch;
+use crate::base::CommitEpoch;
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::client::describe::describe;
 use crate::state::client::wake;
-use crate::state::context;
-use crate::state::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, PauseCause, ServerContext};
+use crate::state::{
+    ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, PauseCause, ServerContext, context,
+};
 
 use super::filter::{Filter, Skip};
 use super::tracking;

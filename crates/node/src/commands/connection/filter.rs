@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::state::client::address::ip_of;
 use crate::state::client::describe::flag_letters;
+use crate::state::client::ip_of;
 use crate::state::context::{self, Args};
 use crate::state::{Client, ClientFlags, ClientId, Server, ServerContext};
 
@@ -143,7 +143,7 @@ impl Test {
     }
 
     fn holds(&self, server: &Server, client: &Client) -> bool {
-        let seconds = |since: crate::base::time::MonoTime| (server.now.mono.since(since) / 1_000_000) as i64;
+        let seconds = |since: crate::base::MonoTime| (server.now.mono.since(since) / 1_000_000) as i64;
         match self {
             Test::Ids(ids) => ids.contains(&client.id),
             Test::Type(wanted) => *wanted == ClientType::of(client),

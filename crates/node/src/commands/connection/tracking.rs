@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use crate::base::shown::shown;
 use crate::resp::CommandError;
-use crate::service::memory::accumulation::check_client_state;
+use crate::service::memory::check_client_state;
 use crate::spec::*;
 use crate::state::client::tracking::{self, TrackingOptions};
 use crate::state::context::Args;

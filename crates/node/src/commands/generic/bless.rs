@@ -3,7 +3,7 @@
 use super::scan::{Walk, reply_page};
 use crate::commands::help;
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;

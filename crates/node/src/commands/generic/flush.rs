@@ -6,7 +6,7 @@ use crate::resp::CommandError;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::{PersistenceContext, aof, commit, snapshot, snapshot_queue};
 use crate::spec::*;
-use crate::state::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
+use crate::state::client::{Block, ReplicaWait, TimeoutReply, WaitPlace};
 use crate::state::proxy::handlers;
 use crate::state::{
     ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason, context,

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::commit::CommitEpoch;
+use crate::base::CommitEpoch;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::service::cluster::migrate;
 use crate::spec::*;
-use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::context::{self, Args};
-use crate::state::migrate::{Target, Transfer};
-use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, Target, Transfer};
 
 /// The default I/O timeout, in milliseconds.
 const TIMEOUT_MS: i64 = 1000;

@@ -8,7 +8,7 @@ mod object;
 pub(in crate::commands) mod scan;
 mod sort;
 
-use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify};
+use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify, cache_stats};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};
@@ -229,7 +229,7 @@ fn delete(cx: &mut DataContext<'_>, freeing: Freeing) -> CommandResult {
             removed += 1;
         } else {
             cx.db.invalidate_missing(key);
-            crate::keyspace::cache_stats::note_absent_deletion(&mut cx.db, key);
+            cache_stats::note_absent_deletion(&mut cx.db, key);
         }
     }
     cx.reply.int(removed);
@@ -374,7 +374,7 @@ fn move_(cx: &mut DataContext<'_>) -> CommandResult {
 enum Copied {
     Int(i64),
     Bytes(Encoding, Vec<u8>),
-    Compressed(crate::storage::compressed::Compressed),
+    Compressed(crate::storage::Compressed),
     Object(Encoding, Box<crate::storage::Object>),
 }
 

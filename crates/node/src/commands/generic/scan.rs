@@ -1,15 +1,15 @@
 //! Commands that iterate over or search for keys.
 
+use crate::base::UnixMillis;
 use crate::base::glob::{self, Case};
-use crate::base::time::UnixMillis;
 use crate::commands::elements::scan_cursor;
 use crate::keyspace::{Db, DbIndex, KeyFilter};
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
-use crate::state::Propagation;
 use crate::state::context::Args;
-use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Header, Outcome, Propagation, SLICED_ELEMENTS_MIN, SlicedReply, Step,
+};
 
 /// The number of empty buckets that may be skipped per requested key.
 const BUCKETS_PER_KEY: i64 = 10;

@@ -2,20 +2,19 @@
 
 use std::borrow::Cow;
 
-use crate::base::number;
 use crate::base::shown::shown;
-use crate::base::time::UnixMillis;
+use crate::base::{UnixMillis, number};
 use crate::commands::subkey_expiry::{
     Condition, FIELD_EXPIRY, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::EntryMut;
+use crate::types::TemplateRange;
 use crate::types::hash::{self, FieldTtl, HashRef};
-use crate::types::hash_template::TemplateRange;
 
 use super::read::{reply_value, reply_values};
 use super::{delete_if_empty, limits, lookup_before_write, write};

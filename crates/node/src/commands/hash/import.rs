@@ -3,16 +3,14 @@
 
 use crate::keyspace::{KeepTtl, Notify};
 use crate::persistence::rdb::encode;
-use crate::resp::CommandError;
-use crate::resp::spelling::TEMPLATE_RESTORE;
-use crate::service::memory::accumulation::check_client_state;
+use crate::resp::{CommandError, TEMPLATE_RESTORE};
+use crate::service::memory::check_client_state;
 use crate::spec::*;
-use crate::state::client::fieldset::Fieldset;
+use crate::state::client::Fieldset;
 use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::storage::{Shared, Type};
-use crate::types::Limits;
 use crate::types::hash::{self, HashRef};
-use crate::types::hash_template::TemplateRange;
+use crate::types::{Limits, TemplateRange};
 
 pub(super) const HIMPORT: Command = Command {
     info: CommandInfo {

@@ -4,19 +4,16 @@ mod expire;
 mod import;
 mod read;
 
-use crate::base::long_double::LongDouble;
-use crate::base::number;
+use crate::base::{LongDouble, number};
 use crate::keyspace::{Db, Notify};
-use crate::replication::features::Feature;
-use crate::resp::CommandError;
-use crate::resp::spelling::TEMPLATE_HMSET;
+use crate::replication::Feature;
+use crate::resp::{CommandError, TEMPLATE_HMSET};
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, Type};
-use crate::types::Limits;
 use crate::types::hash::{self, HashRef};
-use crate::types::hash_template::{TemplateRange, restore_template};
+use crate::types::{Limits, TemplateRange, restore_template};
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] = &[

@@ -1,7 +1,6 @@
 //! Hashes: reading, sampling and scanning fields.
 
-use crate::base::texts::Texts;
-use crate::base::time::UnixMillis;
+use crate::base::{Texts, UnixMillis};
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_options, reply_element, reply_missing_key, reply_sample_header,
     reply_scan, scan_cursor,
@@ -10,13 +9,13 @@ use crate::commands::unexpired::{copy_unexpired, draw_unexpired};
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
-use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::EntryRef;
-use crate::storage::dict::DictCursor;
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Header, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step,
+};
 use crate::storage::listpack::Element;
+use crate::storage::{DictCursor, EntryRef};
+use crate::types::Lookup;
 use crate::types::hash::{Field, HashRef};
-use crate::types::lookup::Lookup;
 
 use super::lookup;
 

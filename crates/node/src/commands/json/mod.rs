@@ -9,12 +9,12 @@
 //! comes from Redis 8, and a write whose result depends on the rules is propagated as that result. Files and streams
 //! thus need no version.
 
-pub mod array;
-pub mod get;
-pub mod inspect;
+pub(crate) mod array;
+pub(crate) mod get;
+pub(crate) mod inspect;
 mod reply;
 pub(crate) mod scalar;
-pub mod set;
+pub(crate) mod set;
 
 use crate::base::log;
 use crate::keyspace::{Db, Notify};

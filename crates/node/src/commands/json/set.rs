@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::keyspace::Db;
-use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MAX;
+use crate::keyspace::{Db, LAZYFREE_EFFORT_MAX};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::module::ModuleValue;
-use crate::storage::{Object, Type};
+use crate::storage::{ModuleValue, Object, Type};
 use crate::types::json::{Budget, Condition, Container, Document, Path, Precision, Write};
 use crate::types::module;
 

@@ -12,13 +12,11 @@ use crate::keyspace::{Db, Notify};
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::{Args, integer as parse_integer};
-use crate::state::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::storage::listpack::{Needle, Order};
-use crate::storage::quicklist::{Entry, NodeLimits};
-use crate::storage::{EntryMut, Type};
+use crate::storage::{Entry, EntryMut, NodeLimits, Type};
+use crate::types::compress_list;
 use crate::types::list::{self, End, ListRef};
-use crate::types::list_compression::compress_list;
 
 use super::elements::{negation_overflow, reply_element};
 

@@ -1,7 +1,7 @@
 //! Commands that move elements between lists or within one list, including the blocking forms.
 
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::timeout_ms;

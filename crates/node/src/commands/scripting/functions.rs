@@ -10,11 +10,12 @@ use crate::persistence::rdb::functions;
 use crate::resp::{CommandError, Reply};
 use crate::scripting::{Kind, Library, Run};
 use crate::spec::*;
-use crate::state::scripting::{Freeing, ScriptRequest};
-use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::state::{Command, CommandResult, Freeing, Handler, Outcome, ScriptRequest, ServerContext};
 
 use super::{EVAL_FLAGS, KEYS, KEYS_READ, kill, split_keys};
+use crate::base::number;
 use crate::commands::help;
+use crate::persistence::rdb::decode;
 
 pub(super) const FCALL: Command = Command {
     info: CommandInfo {
@@ -56,7 +57,7 @@ fn fcall(cx: &mut ServerContext<'_>, by_read_only: bool) -> CommandResult {
     let name = function.name.clone();
     let slot = function.slot;
     let words = function.words;
-    let Some(count) = crate::base::number::parse_i64(cx.argv[2]) else {
+    let Some(count) = number::parse_i64(cx.argv[2]) else {
         return Err(CommandError::err("Bad number of keys provided"));
     };
     let (keys, args) = split_keys(cx.argv, count)?;
@@ -344,7 +345,7 @@ fn restore(cx: &mut ServerContext<'_>) -> CommandResult {
         }
         _ => return Err(CommandError::subcommand_syntax("FUNCTION", cx.argv[1])),
     };
-    if !crate::persistence::rdb::decode::has_valid_footer(payload, cx.server.debug.skip_checksum_validation) {
+    if !decode::has_valid_footer(payload, cx.server.debug.skip_checksum_validation) {
         return Err(CommandError::err("DUMP payload version or checksum are wrong"));
     }
     let codes = functions::read(payload).map_err(CommandError::err)?;

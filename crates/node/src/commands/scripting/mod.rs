@@ -4,15 +4,16 @@ mod functions;
 
 use std::sync::Arc;
 
+use crate::base::Texts;
 use crate::base::shown::shown;
-use crate::base::texts::Texts;
 use crate::dispatch::gates;
 use crate::resp::CommandError;
 use crate::scripting::{Kind, Run, Sha, Shebang, Stay, Words};
-use crate::service::memory::accumulation::check_script_cache;
+use crate::service::memory::check_script_cache;
 use crate::spec::*;
-use crate::state::scripting::{Freeing, ScriptRequest, Scripting};
-use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
+use crate::state::{
+    Command, CommandResult, Freeing, Handler, Outcome, ScriptRequest, Scripting, Server, ServerContext, context,
+};
 
 use super::help;
 

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
+use crate::persistence::rdb;
 use crate::resp::CommandError;
 use crate::search::catalog::{Catalog, Change};
 use crate::service::search::access::Caller;
-use crate::service::search::catalog_sync::{CatalogTask, Purpose};
 use crate::service::search::definitions::{self, Edit, Framing, Listing};
-use crate::service::search::purge::DropTask;
-use crate::service::search::{SearchContext, is_alone, scheduler};
+use crate::service::search::{CatalogTask, DropTask, Purpose, SearchContext, is_alone, scheduler};
 use crate::spec::*;
 use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 
@@ -217,7 +216,7 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut catalog = Catalog::clone(cx.server.keyspace.indexes.catalog());
     // The version can stay unchanged, because among catalogs with equal versions, the one with more indexes takes
     // precedence.
-    catalog.import(&crate::persistence::rdb::indexes::read_payload(cx.argv[3], version));
+    catalog.import(&rdb::read_payload(cx.argv[3], version));
     definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     succeed(cx)
 }

@@ -1,9 +1,9 @@
 //! The commands of RediSearch. They name no keys, so any node of a cluster accepts them. `service::search` runs them.
 
 pub(crate) mod config;
-pub mod definitions;
-pub mod query;
-pub mod shard;
+pub(crate) mod definitions;
+pub(crate) mod query;
+pub(crate) mod shard;
 pub(crate) mod vocabulary;
 
 use crate::spec::*;

@@ -1,12 +1,11 @@
 //! Commands that read an index.
 
 use crate::resp::CommandError;
-use crate::search::plan::Kind;
+use crate::search::Kind;
 use crate::service::search::access::Caller;
 use crate::service::search::cursor::{self, Page};
-use crate::service::search::query::QueryTask;
 use crate::service::search::vocabulary::explain;
-use crate::service::search::{SearchContext, is_alone, scheduler};
+use crate::service::search::{QueryTask, SearchContext, is_alone, scheduler};
 use crate::spec::*;
 use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};

@@ -6,8 +6,7 @@ use crate::keyspace::indexes::Origin;
 use crate::resp::CommandError;
 use crate::search::catalog::Catalog;
 use crate::service::search::protocol::{self, Request};
-use crate::service::search::shard::Execution;
-use crate::service::search::{SearchContext, definitions, scheduler};
+use crate::service::search::{Execution, SearchContext, definitions, scheduler};
 use crate::spec::*;
 use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext, context, permission};
 

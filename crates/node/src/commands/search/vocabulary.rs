@@ -1,6 +1,6 @@
 //! Commands for synonyms and spelling dictionaries.
 
-use crate::search::vocabulary::WordChange;
+use crate::search::WordChange;
 use crate::service::search::access::Caller;
 use crate::service::search::vocabulary::{change_words, dump_dictionary, dump_synonyms};
 use crate::spec::*;

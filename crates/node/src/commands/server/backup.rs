@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 
 use crate::commands::help;
-use crate::persistence::aof::manifest::path_of;
+use crate::persistence::aof::path_of;
 use crate::service::PersistenceContext;
 use crate::service::aof::backup;
 use crate::spec::*;

@@ -1,14 +1,14 @@
 //! COMMAND: introspection of the command table.
 
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::base::glob::{self, Case};
 use crate::resp::{CommandError, Output, Reply};
 use crate::spec::*;
-use crate::state::table::CommandEntry;
-use crate::state::{Command, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
+use crate::state::{Command, CommandEntry, CommandId, CommandResult, CommandTable, Handler, Outcome, ServerContext};
 use crate::storage::Shared;
 
 use crate::commands::help;
+use crate::state::exec_conditions;
 
 pub(super) const COMMAND: Command = Command {
     info: CommandInfo {
@@ -166,7 +166,7 @@ fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandErro
     }
     let info = table.entry(id).info();
     if info.name == "exec" && request.len() > 1 {
-        let positions = crate::state::exec_conditions::positions(request);
+        let positions = exec_conditions::positions(request);
         return Ok(positions.map(|at| (at, KeyFlags::RO.or(KeyFlags::ACCESS))).collect());
     }
     if info.keys.iter().all(|spec| spec.flags.has(KeyFlags::NOT_KEY)) {

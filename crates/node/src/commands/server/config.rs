@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use crate::base::disk::reason;
-use crate::config::rewrite::Extent;
 use crate::config::set::{self, Permit};
-use crate::config::{Config, Directive, ProtectedFrom};
+use crate::config::{Config, Directive, Extent, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::resp::CommandError;
@@ -15,7 +14,10 @@ use crate::state::{
     Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply, config_rewrite, next_start,
 };
 
+use crate::base::log;
 use crate::commands::help;
+use crate::keyspace::cache_stats;
+use crate::service::{reserves, sync_replication};
 
 pub(super) const CONFIG: Command = Command {
     info: CommandInfo {
@@ -104,7 +106,7 @@ fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();
-    crate::keyspace::cache_stats::reset(&mut server.keyspace);
+    cache_stats::reset(&mut server.keyspace);
     server.commands.reset_stats();
     server.metrics.slot_stats = Default::default();
     server.replication.syncs = [0; 3];
@@ -148,15 +150,14 @@ pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), Co
     let new = config_rewrite::new_content(server, &old, Vec::new(), extent);
     let new = new.map_err(|why| rewrite_error(&why))?;
     next_start::check_config_file(server, &new).map_err(|why| rewrite_error(&why))?;
-    crate::service::reserves::replace_config_file(server, path, &new)
-        .map_err(|error| rewrite_error(&reason(&error)))?;
+    reserves::replace_config_file(server, path, &new).map_err(|error| rewrite_error(&reason(&error)))?;
     config_rewrite::note_saved(server);
-    crate::base::log::notice("CONFIG REWRITE executed with success.");
+    log::notice("CONFIG REWRITE executed with success.");
     Ok(())
 }
 
 fn rewrite_error(why: &str) -> CommandError {
-    crate::base::log::warning(&format!("CONFIG REWRITE failed: {why}"));
+    log::warning(&format!("CONFIG REWRITE failed: {why}"));
     CommandError::err(format!("Rewriting config file: {why}"))
 }
 
@@ -263,13 +264,13 @@ pub(crate) fn set_directives(cx: &mut ServerContext<'_>, rest: &[&[u8]]) -> Comm
     }
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);
-        let limit = crate::dispatch::memory::cache_limit(cx.server);
-        crate::keyspace::cache_stats::cron(&mut cx.server.keyspace, limit);
+        let limit = memory::cache_limit(cx.server);
+        cache_stats::cron(&mut cx.server.keyspace, limit);
         // Start converting the keys' access bits to the new eviction policy. With few keys, this finishes before the
         // reply.
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
         snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);
-        crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));
+        sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));
         if let Some(orders) = apply_aof_directives(cx.server, &changed)? {
             return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
         }

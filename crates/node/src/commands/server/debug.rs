@@ -4,23 +4,24 @@ use crate::base::log;
 use crate::base::number::parse_memory;
 use crate::base::shown::shown;
 use crate::cluster::wire::Kind;
-use crate::config::ProtectedFrom;
-use crate::config::rewrite::Extent;
+use crate::config::{Extent, ProtectedFrom};
 use crate::dispatch::script_libraries;
-use crate::keyspace::load::OnExisting;
-use crate::keyspace::{DbIndex, KeepTtl};
+use crate::keyspace::{DbIndex, KeepTtl, OnExisting};
 use crate::resp::{CommandError, Reply};
 use crate::service::{load, snapshot, snapshot_queue};
 use crate::spec::*;
 use crate::state::context::{float, integer};
-use crate::state::scripting::Freeing;
-use crate::state::{Command, CommandResult, DebugSwitches, Handler, Outcome, ServerContext};
+use crate::state::{Command, CommandResult, DebugSwitches, Freeing, Handler, Outcome, ServerContext};
 use crate::storage::{Encoding, EntryRef, Object, Type, Value};
 use crate::types::digest::{self, Digest};
 use crate::types::string;
 
 use super::config::rewrite_file;
+use crate::base::number;
 use crate::commands::help;
+use crate::keyspace::lru;
+use crate::persistence::rdb::encode;
+use crate::types::hash;
 
 pub(super) const DEBUG: Command = Command {
     info: CommandInfo {
@@ -187,11 +188,11 @@ fn kill_links(cx: &mut ServerContext<'_>, which: &[u8], node: &[u8]) -> Result<(
 
 /// Subcommands that only set a switch.
 fn switch(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
-    let on = crate::base::number::parse_i64(value).unwrap_or(0) != 0;
+    let on = number::parse_i64(value).unwrap_or(0) != 0;
     match name {
         b"set-active-expire" => cx.server.debug.active_expire = on,
         b"aof-flush-sleep" => {
-            cx.server.debug.aof_flush_sleep_us = crate::base::number::parse_u64(value).unwrap_or(0);
+            cx.server.debug.aof_flush_sleep_us = number::parse_u64(value).unwrap_or(0);
         }
         b"pause-after-fork" => cx.server.debug.pause_before_stream = on,
         b"pause-cron" => cx.server.debug.pause_cron = on,
@@ -342,7 +343,7 @@ fn object(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> {
         encoding_name(entry),
         serialized_bytes(entry),
         entry.lru(),
-        crate::keyspace::lru::idle_ms(entry.lru(), now) / 1000,
+        lru::idle_ms(entry.lru(), now) / 1000,
     );
     if let Value::Object(Object::List(list)) = entry.value() {
         let nodes = list.node_count();
@@ -362,7 +363,7 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Encoding::Int | Encoding::Inline | Encoding::Blob | Encoding::Compressed => string::encoding_name(entry),
         Encoding::Listpack | Encoding::Packed => "listpack",
         Encoding::PackedEx => "listpackex",
-        Encoding::Template => crate::types::hash::encoding_name(entry),
+        Encoding::Template => hash::encoding_name(entry),
         Encoding::Quicklist => "quicklist",
         Encoding::Intset => "intset",
         Encoding::Dict => "hashtable",
@@ -376,7 +377,7 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
 /// The size of a value in an RDB file: the DUMP payload without its type, version and checksum.
 fn serialized_bytes(entry: EntryRef<'_>) -> usize {
     const FRAMING_BYTES: usize = 1 + 2 + 8;
-    crate::persistence::rdb::encode::dump(entry).len() - FRAMING_BYTES
+    encode::dump(entry).len() - FRAMING_BYTES
 }
 
 /// The size of a value's in-memory encoding, in bytes.
@@ -390,8 +391,7 @@ fn content_bytes(entry: EntryRef<'_>) -> usize {
 }
 
 fn populate(cx: &mut ServerContext<'_>, count: &[u8], rest: &[&[u8]]) -> Result<(), CommandError> {
-    let positive =
-        |arg: &[u8]| crate::base::number::parse_i64(arg).filter(|&number| number >= 0).ok_or(CommandError::NotPositive);
+    let positive = |arg: &[u8]| number::parse_i64(arg).filter(|&number| number >= 0).ok_or(CommandError::NotPositive);
     let count = positive(count)?;
     let prefix = rest.first().copied().unwrap_or(b"key");
     let size = rest.get(1).map(|arg| positive(arg)).transpose()?;
@@ -521,7 +521,7 @@ fn listpack(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> 
     if !is_packed {
         return Err(CommandError::err("Not a listpack encoded object."));
     }
-    crate::base::log::notice(&format!("Listpack of {bytes} bytes"));
+    log::notice(&format!("Listpack of {bytes} bytes"));
     cx.reply.simple("Listpack structure printed on stdout");
     Ok(())
 }

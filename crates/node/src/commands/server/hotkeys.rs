@@ -2,7 +2,7 @@
 
 use crate::acl::User;
 use crate::base::number::parse_i64;
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 use crate::commands::help;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;

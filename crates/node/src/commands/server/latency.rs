@@ -2,7 +2,7 @@
 
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::metrics::latency::{EventSeries, Spike};
+use crate::state::metrics::{EventSeries, Spike};
 use crate::state::{Command, CommandId, CommandResult, Handler, Outcome, ServerContext};
 
 use crate::commands::help;

@@ -11,13 +11,15 @@ pub(in crate::commands) mod module;
 mod persistence;
 mod slowlog;
 
+use crate::base::shown;
 use crate::dispatch::gates;
 use crate::resp::CommandError;
+use crate::service::replication::stale_master;
 use crate::service::shutdown;
 use crate::spec::*;
 use crate::state::proxy::handlers;
 use crate::state::{
-    ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest,
+    ClientFlags, Command, CommandResult, Handler, Outcome, REDIS_VERSION, ServerContext, ShutdownRequest, context,
 };
 
 /// The commands of this family.
@@ -61,14 +63,14 @@ const INFO_COMMAND: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
-    crate::service::replication::stale_master::note_info_request(cx.server, cx.client);
+    stale_master::note_info_request(cx.server, cx.client);
     let mut text = crate::state::metrics::info::text_for(cx.server, Some(cx.client), &cx.argv[1..]);
     if cx.client().flags.has(crate::state::ClientFlags::PROXY) {
         text = handlers::info(cx.server, &text);
     }
     // Error codes can contain arbitrary bytes chosen by scripts.
     let mut bytes = Vec::new();
-    crate::base::shown::write_shown(&text, &mut bytes);
+    shown::write_shown(&text, &mut bytes);
     cx.reply.verbatim(b"txt", &bytes);
     Ok(Outcome::Done)
 }
@@ -92,7 +94,7 @@ const LOLWUT: Command = Command {
 };
 fn lolwut(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.len() > 2 && cx.argv[1].eq_ignore_ascii_case(b"version") {
-        crate::state::context::integer(cx.argv[2])?;
+        context::integer(cx.argv[2])?;
     }
     // A cellular automaton, grown downwards from a few random seeds.
     let rule = [30u8, 54, 90, 110, 150][cx.server.rng.below(5) as usize];

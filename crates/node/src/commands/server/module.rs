@@ -3,7 +3,7 @@
 
 use crate::base::log;
 use crate::base::quote::quoted;
-use crate::config::modules::BUILT_IN_MODULES;
+use crate::config::BUILT_IN_MODULES;
 
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;

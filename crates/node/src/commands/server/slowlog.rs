@@ -2,9 +2,10 @@
 
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::metrics::commandlog::LogKind;
+use crate::state::metrics::LogKind;
 use crate::state::{Command, CommandResult, Handler, Outcome, ServerContext};
 
+use crate::base::number;
 use crate::commands::help;
 
 const COUNT_DEFAULT: i64 = 10;
@@ -244,7 +245,7 @@ fn kind_of(word: &[u8]) -> Result<LogKind, CommandError> {
 fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>) -> CommandResult {
     let count = match count {
         None => COUNT_DEFAULT,
-        Some(word) => crate::base::number::parse_i64(word)
+        Some(word) => number::parse_i64(word)
             .filter(|&count| count >= -1)
             .ok_or(CommandError::err("count should be greater than or equal to -1"))?,
     };

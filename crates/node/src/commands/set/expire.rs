@@ -8,7 +8,7 @@ use crate::commands::subkey_expiry::{
     Condition, MEMBER_EXPIRY, MEMBERS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;

@@ -3,25 +3,22 @@
 mod algebra;
 mod expire;
 
-use crate::base::texts::Texts;
+use crate::base::Texts;
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_count, reply_element, reply_missing_key, reply_sample_header,
     reply_scan, scan_cursor, set_limits,
 };
 use crate::commands::unexpired::{LiveSet, copy_unexpired, draw_unexpired};
-use crate::keyspace::db::is_due;
-use crate::keyspace::{Db, Notify};
+use crate::keyspace::{Db, Notify, is_due};
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
-use crate::storage::dict::DictCursor;
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step, context,
+};
 use crate::storage::listpack::Element;
-use crate::storage::{EntryMut, EntryRef, Object, Type};
-use crate::types::lookup::{Expiries, Lookup};
+use crate::storage::{DictCursor, EntryMut, EntryRef, Object, Type};
 use crate::types::set::{self, SetRef};
-use crate::types::set_expiry::Member;
-use crate::types::subkey;
+use crate::types::{Expiries, Lookup, Member, hash, subkey};
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] = &[
@@ -318,11 +315,11 @@ fn add_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Resul
         set::reserve(&mut entry, members.len(), limits, seed);
         return Ok(fill(&mut entry));
     }
-    let value = crate::types::set::new_value_for(members, limits, seed);
+    let value = set::new_value_for(members, limits, seed);
     let mut entry = cx.db.add(key, Type::Set, value, None);
     let added = fill(&mut entry);
     if added < members.len() as u64 {
-        crate::types::hash::shrink_to_fit(&mut entry);
+        hash::shrink_to_fit(&mut entry);
     }
     Ok(added)
 }

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 
 use crate::base::number::{parse_f64, parse_i64};
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::types::sketch::CreateError;
-use crate::types::sketch::count_min::{CELL_SIZE, CountMin};
+use crate::types::sketch::{CELL_SIZE, CountMin, CreateError};
 
 use super::{
     MERGE_KEYS, MemoryLimit, READ, READ_WRITE_KEYS, WRITE, after_keyword, create, error, lookup, lookup_before_write,

@@ -14,8 +14,7 @@ use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::known_memory;
 use crate::state::{CommandResult, DataContext, Outcome};
-use crate::storage::alloc;
-use crate::storage::headroom::Headroom;
+use crate::storage::{Headroom, alloc};
 use crate::types::sketch::{self, Budget, Layered, Sketch};
 
 // ACL key permissions follow from ACCESS and UPDATE. RedisBloom omits both, so it does not enforce `%R~` and `%W~`.

@@ -10,7 +10,7 @@ use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;
 use crate::types::sketch;
-use crate::types::sketch::tdigest::{Distribution, TDigest};
+use crate::types::sketch::{Distribution, TDigest};
 
 use super::{
     MERGE_KEYS, MemoryLimit, READ, WRITE, after_keyword, create, error, lookup, lookup_before_write, reply_fields,

@@ -7,7 +7,7 @@ use crate::commands::elements::reply_double;
 use crate::resp::Reply;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::types::sketch::topk::{DEPTH_MAX, INCREMENT_MAX, K_MAX, TopK, TopKParameters};
+use crate::types::sketch::{DEPTH_MAX, INCREMENT_MAX, K_MAX, TopK, TopKParameters};
 
 use super::{
     MemoryLimit, READ, READ_WRITE_KEYS, WRITE, abbreviates, create, error, lookup, parse_within, reply_ok, update,

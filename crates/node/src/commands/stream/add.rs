@@ -2,7 +2,7 @@
 
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{Args, integer as parse_integer};

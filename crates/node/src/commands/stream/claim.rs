@@ -2,16 +2,15 @@
 
 use std::ops::Bound;
 
+use crate::base::UnixMillis;
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
-use crate::base::time::UnixMillis;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::stream::lookup::EntryLookup;
-use crate::storage::stream::{Name, Stream, StreamId};
+use crate::storage::stream::{EntryLookup, Name, Stream, StreamId};
 use crate::types::stream::{self, parse_id};
 
 use super::pending::no_group;

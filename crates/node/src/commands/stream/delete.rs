@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::number;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -125,7 +126,7 @@ impl<'a> IdsOptions<'a> {
                 references = Some(given);
                 at += 1;
             } else if argv[at].eq_ignore_ascii_case(b"IDS") && at + 1 < argv.len() {
-                let count = crate::base::number::parse_i64(argv[at + 1]).and_then(|count| usize::try_from(count).ok());
+                let count = number::parse_i64(argv[at + 1]).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|&count| count > 0);
                 let count = count.ok_or(CommandError::err("Number of IDs must be a positive integer"))?;
                 let all = argv.get(at + 2..(at + 2).saturating_add(count));

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{Args, integer as parse_integer};

@@ -3,8 +3,9 @@
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::Args;
-use crate::state::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{
+    Command, CommandResult, DataContext, Handler, Header, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step,
+};
 use crate::storage::stream::{Entry, StreamId};
 use crate::types::stream;
 

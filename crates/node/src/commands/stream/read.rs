@@ -2,16 +2,15 @@
 
 use std::ops::Bound;
 
+use crate::base::UnixMillis;
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
-use crate::base::time::UnixMillis;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::{self, Args};
 use crate::state::{Block, Command, CommandResult, DataContext, Handler, Outcome, TimeoutReply};
 use crate::storage::Type;
-use crate::storage::stream::lookup::EntryLookup;
-use crate::storage::stream::{ConsumerGroup, Entry, Name, Stream, StreamId};
+use crate::storage::stream::{ConsumerGroup, Entry, EntryLookup, Name, Stream, StreamId};
 use crate::types::stream;
 
 use super::claim::{Claimed, notify_consumer_created, propagate_claim, propagate_group};

@@ -1,7 +1,7 @@
 //! The trimming options of XADD and XTRIM, and the propagation of a trim.
 
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::state::DataContext;
 use crate::state::context::integer;

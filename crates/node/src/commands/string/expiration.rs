@@ -1,6 +1,6 @@
 //! The expiry options of SET and related commands.
 
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 use crate::resp::CommandError;
 use crate::state::context::{Args, integer};
 

@@ -4,11 +4,9 @@
 use std::collections::VecDeque;
 
 use crate::resp::{Output, Reply};
-use crate::state::sliced::{Header, SlicedReply, Step};
-use crate::state::{CommandResult, DataContext, Outcome};
+use crate::state::{CommandResult, DataContext, Header, Outcome, SlicedReply, Step};
 use crate::storage::alloc::good_size;
-use crate::storage::compressed::Compressed;
-use crate::storage::{Encoding, Type, Value};
+use crate::storage::{Compressed, Encoding, Type, Value};
 use crate::types::string;
 
 use super::reply_string;

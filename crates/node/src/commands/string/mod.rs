@@ -20,7 +20,7 @@ use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::{EntryMut, EntryRef, Object, Type, Value};
 use crate::types;
 use crate::types::bitmap::new_bytes;
-use crate::types::string_edit::change_ranges;
+use crate::types::change_ranges;
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] = &[

@@ -1,6 +1,6 @@
 //! Commands on strings that hold numbers. An integer is changed in place.
 
-use crate::base::long_double::LongDouble;
+use crate::base::LongDouble;
 use crate::base::number::parse_i64;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;

@@ -1,8 +1,8 @@
 //! Commands that set or remove whole strings: SET with its options and older forms, and the multi-key and conditional
 //! variants.
 
-use crate::base::time::UnixMillis;
-use crate::keyspace::{Db, Freeing, KeepTtl, Notify};
+use crate::base::UnixMillis;
+use crate::keyspace::{Db, Freeing, KeepTtl, Notify, cache_stats};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{Args, integer as parse_integer};
@@ -510,7 +510,7 @@ fn getdel(cx: &mut DataContext<'_>) -> CommandResult {
         Some(entry) => reply_string(&mut cx.reply, entry),
         None => {
             cx.db.invalidate_missing(key);
-            crate::keyspace::cache_stats::note_absent_deletion(&mut cx.db, key);
+            cache_stats::note_absent_deletion(&mut cx.db, key);
             cx.reply.null();
             return Ok(Outcome::Done);
         }

@@ -4,9 +4,9 @@ use russet_timeseries::arguments::{self, DefaultRule};
 use russet_timeseries::{Encoding, Error, Options, Rule, Series};
 
 use super::{KEY, WRITE, changed, default_policy, failure, reply_ok, run, update};
-use crate::base::hash::KeyOrder;
+use crate::base::KeyOrder;
 use crate::keyspace::Notify;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};

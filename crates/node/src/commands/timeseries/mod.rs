@@ -11,11 +11,10 @@ use russet_timeseries::{DuplicatePolicy, Error, Sample, Series};
 
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
-use crate::service::timeseries::{command_error, latest_of};
+use crate::service::{command_error, latest_of};
 use crate::spec::*;
 use crate::state::{CommandResult, DataContext, Outcome};
-use crate::types::module;
-use crate::types::timeseries::read_series;
+use crate::types::{module, read_series};
 
 const READ_KEY: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);
 const WRITTEN_KEY: KeyFlags = KeyFlags::RW.or(KeyFlags::UPDATE);

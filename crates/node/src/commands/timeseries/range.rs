@@ -6,11 +6,10 @@ use std::rc::Rc;
 use russet_timeseries::{Error, Merge, Query, Range, Rows, arguments, check_empty_buckets};
 
 use super::{KEY, LATEST, READ, READ_KEY, latest, lookup, run, view};
-use crate::service::timeseries::{STEP_BUDGET, write_row, write_value};
+use crate::service::{STEP_BUDGET, write_row, write_value};
 use crate::spec::*;
-use crate::state::sliced::{Header, SlicedReply, Step};
-use crate::state::{Command, DataContext, Handler, Outcome};
-use crate::types::timeseries::read_series;
+use crate::state::{Command, DataContext, Handler, Header, Outcome, SlicedReply, Step};
+use crate::types::read_series;
 
 pub(crate) const COMMANDS: &[Command] = &[TS_RANGE, TS_REVRANGE, TS_NRANGE, TS_NREVRANGE];
 

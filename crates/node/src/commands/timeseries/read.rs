@@ -7,9 +7,9 @@ use super::range::reply_range;
 use super::{KEY, LATEST, NO_KEY, READ, default_policy, latest, lookup, rules, run, view};
 use crate::base::number::format_f64;
 use crate::resp::Reply;
-use crate::service::timeseries::{write_labels, write_last};
+use crate::service::{write_labels, write_last};
 use crate::spec::*;
-use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::{Command, DataContext, Handler, Outcome};
 use crate::storage::Type;
 

@@ -10,8 +10,7 @@ use crate::keyspace::Db;
 use crate::spec::*;
 use crate::state::{Command, DataContext, Handler, Outcome};
 use crate::storage::OwnedEntry;
-use crate::types::module;
-use crate::types::timeseries::read_series;
+use crate::types::{module, read_series};
 
 pub(crate) const COMMANDS: &[Command] = &[TS_CREATERULE, TS_DELETERULE];
 

@@ -3,9 +3,8 @@
 use super::range::{AGGREGATION, COUNT, FROM, TIMES, TO, VALUES};
 use super::{LATEST, READ};
 use crate::resp::CommandError;
-use crate::service::task::scheduler;
-use crate::service::task::shards::is_alone;
-use crate::service::timeseries::{LabelQuery, ShardRequest};
+use crate::service::task::{is_alone, scheduler};
+use crate::service::{LabelQuery, ShardRequest};
 use crate::spec::*;
 use crate::state::{Command, CommandResult, Handler, ServerContext, permission};
 

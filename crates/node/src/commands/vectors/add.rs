@@ -2,14 +2,12 @@
 
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::workers::LongWork;
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::Type;
-use crate::storage::headroom::Headroom;
+use crate::state::{Command, CommandResult, DataContext, Handler, LongWork, Outcome};
 use crate::storage::vectors::{Projection, Quantization, Shape, VectorSet};
+use crate::storage::{Headroom, Type};
 use crate::types::vectors::{self, EF_MAX, M_MAX, M_MIN};
 
 use super::{MODULE, VectorArgument, change, dim_mismatch, invalid_vector, projection_mismatch, wrong_arity};

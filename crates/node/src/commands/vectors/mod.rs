@@ -9,7 +9,7 @@ use std::ops::Bound;
 use crate::base::number::parse_i64;
 use crate::commands::elements::{RandomChoice, RandomCount, fork_rng, reply_double, reply_missing_key};
 use crate::keyspace::Db;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};

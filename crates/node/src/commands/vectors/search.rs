@@ -5,10 +5,9 @@ use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::Args;
-use crate::state::workers::LongWork;
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{Command, CommandResult, DataContext, Handler, LongWork, Outcome};
 use crate::storage::vectors::{self, Near, Stored, VectorSet};
-use crate::types::filter::Filter;
+use crate::types::Filter;
 use crate::types::vectors::EF_MAX;
 
 use super::{MODULE, READS, VectorArgument, lookup, similarity};

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::hash::HashSeed;
-use crate::base::number;
+use crate::base::{HashSeed, number};
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
-use crate::replication::features::Feature;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};

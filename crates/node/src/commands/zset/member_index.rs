@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use crate::base::hash::HashSeed;
+use crate::base::HashSeed;
 
 /// A short member needs no allocation.
 pub(super) type Member = SmallVec<u8, 16>;

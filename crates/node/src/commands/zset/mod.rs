@@ -7,9 +7,7 @@ mod pop;
 pub(super) mod range;
 mod transfer;
 
-use crate::base::hash::HashSeed;
-use crate::base::number;
-use crate::base::texts::Texts;
+use crate::base::{HashSeed, Texts, number};
 use crate::commands::elements::{
     RandomChoice, ScanOptions, fork_rng, random_options, reply_double, reply_element, reply_missing_key, reply_scan,
     scan_cursor,
@@ -20,9 +18,8 @@ use crate::spec::*;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, OwnedEntry, Type};
-use crate::types::Limits;
-use crate::types::lookup::Lookup;
 use crate::types::zset::{self, Change, ZsetRef};
+use crate::types::{Limits, Lookup};
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] = &[

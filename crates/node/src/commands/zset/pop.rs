@@ -5,7 +5,7 @@ use crate::commands::elements::{reply_double, reply_element};
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::client::blocking::{Block, TimeoutReply};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::storage::Type;

@@ -9,8 +9,7 @@ use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};
-use crate::state::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
-use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::storage::Type;
 use crate::types::zset::{self, Direction, LexBound, ZsetRef};
 

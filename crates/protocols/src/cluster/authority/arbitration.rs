@@ -19,8 +19,7 @@
 //! The *voters* are the masters with slots. A *claim* is a master's slots with its configuration epoch.
 
 use super::tally::Tally;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::cluster::arbiter::{Message, MessageKind};
 use crate::cluster::node::{Node, NodeKey};
 use crate::cluster::wire::{Header, StatusFlags};

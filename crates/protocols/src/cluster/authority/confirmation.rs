@@ -7,8 +7,7 @@
 //!
 //! The *voters* are the masters with slots. A vote is *early* if it precedes the node timeout.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeKey};
 use crate::cluster::wire::{Header, Kind, Status, StatusFlags};

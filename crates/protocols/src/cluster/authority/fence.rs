@@ -13,8 +13,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 use crate::cluster::Cluster;
 use crate::cluster::failure::can_take_over;
 use crate::cluster::node::{MYSELF, Node, NodeId, NodeKey};

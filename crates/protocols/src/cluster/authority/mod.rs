@@ -17,7 +17,7 @@ mod tally;
 pub(super) use arbitration::{Dispute, Party};
 
 use super::{CRON_US, Cluster};
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now};
 use arbitration::Arbitration;
 use fence::Fence;
 use tally::Tally;

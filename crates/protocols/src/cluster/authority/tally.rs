@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::cluster::node::{MYSELF, NodeKey, Nodes};
 
 /// The nodes that have agreed, each with the time from which its answer counts.

@@ -1,6 +1,5 @@
 use super::*;
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
+use crate::base::{Rng, Slot};
 
 const RECORDINGS: &[(&str, &[u8])] = &[
     ("auth-ack-redis-7.0", include_bytes!("../../../tests/data/bus/auth-ack-redis-7.0.bin")),

@@ -16,10 +16,13 @@
 
 pub(crate) mod decoder;
 pub(crate) mod encoder;
-pub mod sender;
-pub mod snapshot;
+pub(crate) mod sender;
+mod snapshot;
 #[cfg(test)]
 mod tests;
+
+pub use sender::send_frames;
+pub use snapshot::{SnapshotCompressor, mark_frame};
 
 use xxhash_rust::xxh3::xxh3_64;
 

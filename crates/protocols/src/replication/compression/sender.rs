@@ -12,8 +12,7 @@ use std::io::{self, IoSlice};
 
 use smallvec::SmallVec;
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
+use crate::base::{ReplOffset, log};
 use crate::replication::Replication;
 
 use super::Traffic;

@@ -4,9 +4,7 @@ use super::decoder::{BadFrame, Decoder};
 use super::encoder::Encoder;
 use super::sender::send_frames;
 use super::*;
-use crate::base::commit::ReplOffset;
-use crate::base::rng::Rng;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset, Rng};
 use crate::replication::Replication;
 use crate::replication::master_link::{Greeting, Master, Phase, Step};
 

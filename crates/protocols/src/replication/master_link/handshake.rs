@@ -4,10 +4,7 @@
 //! first. `Way` is the protocol of such a sync: Redis's or Valkey's. `Step::GiveUp` closes the link for a later retry.
 //! Under `sync-replication`, the *in-sync set* lists the servers that have every acknowledged write.
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::pinned::PinnedDatabases;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, PinnedDatabases, ReplOffset, log};
 use crate::replication::compression;
 use crate::replication::early::Way;
 use crate::replication::sync_replication::wire::Introduction;

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use super::LEASE_WAIT_US;
 use super::record::{CopyId, Term};
 use super::wire::Ack;
-use crate::base::commit::ReplOffset;
-use crate::base::link::LinkId;
-use crate::base::time::MonoTime;
+use crate::base::{LinkId, MonoTime, ReplOffset};
 
 #[derive(Debug, Default)]
 pub struct Follower {

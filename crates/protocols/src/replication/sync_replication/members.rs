@@ -17,8 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::record::{CopyId, Member};
 use super::wire::Ack;
 use super::{HEARTBEAT_US, LEASE_US};
-use crate::base::commit::{CommitEpoch, ReplOffset};
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, MonoTime, ReplOffset};
 
 /// The master starts to wait for a replica's acknowledgements once that replica catches up with the log within this
 /// time.

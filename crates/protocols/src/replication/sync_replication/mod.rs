@@ -4,12 +4,18 @@
 //! Deliberately absent: transports, files, clients and elections. The cluster and Sentinel only choose which node tries to
 //! take the record; safety does not depend on their choice. Called by `service::sync_replication`.
 
-pub mod follower;
-pub mod members;
-pub mod proposer;
-pub mod record;
-pub mod stored;
+mod follower;
+mod members;
+mod proposer;
+mod record;
+mod stored;
 pub mod wire;
+
+pub use follower::Follower;
+pub use members::Members;
+pub use proposer::{Answer, Candidacy, Elector, Proposer, Sponsor};
+pub use record::{CopyId, Member, Record, Register, StoreId, Transfer, TransferStep, Version, Voter};
+pub use stored::{AofMark, Proof, Stored};
 
 /// The interval of a master's heartbeats to its replicas.
 pub const HEARTBEAT_US: u64 = 100_000;

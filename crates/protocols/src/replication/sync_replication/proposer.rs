@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use super::record::{CopyId, Member, Record, Register, StoreId, Term, TransferStep, Version, Voter};
 use super::wire::{COUNTER_MAX, SentinelView};
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// The initial and the maximum interval between retries of a request to the voters.
 const RETRY_US_MIN: u64 = 50_000;

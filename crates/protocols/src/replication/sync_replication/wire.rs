@@ -4,8 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::{CopyId, Record, Register, StoreId, Term, Transfer, TransferStep, Voter};
-use crate::base::commit::ReplOffset;
-use crate::base::slot::SLOTS;
+use crate::base::{ReplOffset, SLOTS};
 
 /// The maximum length of a message. It is enough for the voters of the largest cluster.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -210,7 +209,7 @@ fn is_valid_transfer(transfer: &Transfer) -> bool {
 mod tests {
     use super::super::record::{Member, Transfer};
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     fn message() -> Message {
         let from = Voter { name: "voter".to_owned(), store: StoreId(u64::MAX) };

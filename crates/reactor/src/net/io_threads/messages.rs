@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use crate::base::account::Charge;
+use crate::base::Charge;
 use crate::net::connection::{Connection, Peer};
 use crate::node::ReadBatch;
 use crate::resp::output::Detached;

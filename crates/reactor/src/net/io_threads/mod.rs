@@ -19,11 +19,7 @@ use std::time::{Duration, Instant};
 use mio::{Poll, Waker};
 
 use super::MainLoop;
-use crate::base::account::Ledger;
-use crate::base::hash::KeyHasher;
-use crate::base::log;
-use crate::base::table::shrink_slots;
-use crate::base::time::MonoTime;
+use crate::base::{KeyHasher, Ledger, MonoTime, log, shrink_slots};
 use crate::clock::Clock;
 use crate::logging::emergency;
 use crate::resp::output::{Chunk, Detached};

@@ -2,7 +2,7 @@
 
 use super::IoThreads;
 use super::messages::{Address, Inbound, Instruction, Progress, Report};
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::net::clients::NOT_DRAINED;
 use crate::net::connection::{Connection, Peer};
 use crate::net::{MainLoop, SHUTDOWN_WRITES_MAX, WRITTEN_PER_TURN};

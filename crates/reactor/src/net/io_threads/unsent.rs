@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::base::account::{Account, Charge};
+use crate::base::{Account, Charge};
 use crate::net::clients::REMAINDER_MAX;
 use crate::net::connection::Socket;
 use crate::net::{SLICES, WRITTEN_PER_TURN};

@@ -9,7 +9,7 @@ use crate::aggregate::value::{Value, Work};
 use crate::arguments::excerpt;
 use crate::base::number::parse_f64;
 use crate::resp::CommandError;
-use crate::types::geo::Point;
+use crate::types::Point;
 
 /// The estimated time of a call, apart from the bytes of its arguments.
 const CALL_NS: usize = 40;

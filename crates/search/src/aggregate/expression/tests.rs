@@ -1,6 +1,6 @@
 use super::*;
 use crate::aggregate::EXPRESSION_DEPTH_MAX;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 /// Expressions with their results in RediSearch 2.10.5. Division by zero and remainders of fractions follow 8.10.
 const RECORDED: &str = r#"

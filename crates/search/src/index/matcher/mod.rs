@@ -40,7 +40,7 @@ const SPANS_NS_MAX: usize = 50_000_000;
 const SPANS_NS_PER_RECORD_BYTE: usize = 500;
 
 /// A document that matches.
-pub struct Match<'a> {
+pub(crate) struct Match<'a> {
     pub(crate) doc: DocId,
     pub(crate) score: f64,
     /// The document's vector distances, in the order of `Matcher::distance_names`; NaN where a distance does not apply.
@@ -48,7 +48,7 @@ pub struct Match<'a> {
 }
 
 /// An indexed word of a document.
-pub struct Word<'a> {
+pub(crate) struct Word<'a> {
     pub(crate) field: FieldId,
     pub(crate) bytes: &'a [u8],
     /// Does this occurrence match the query?
@@ -56,7 +56,7 @@ pub struct Word<'a> {
 }
 
 /// A running query.
-pub struct Matcher {
+pub(crate) struct Matcher {
     filter: Filter,
     knn: Option<KnnSearch>,
     scoring: Option<Scoring>,

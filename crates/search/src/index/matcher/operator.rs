@@ -14,7 +14,7 @@ use crate::index::{DocId, Index, full_text};
 use crate::query::{Expander, Node, Pattern, Proximity};
 use crate::resp::CommandError;
 use crate::schema::{FieldId, Language};
-use crate::types::geo::Point;
+use crate::types::Point;
 use crate::vector::Probe;
 use crate::{Budget, Progress};
 

@@ -68,7 +68,7 @@ fn holds_in_any_order(operands: &[Spans], slop: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
+    use crate::base::Rng;
 
     #[test]
     fn the_result_equals_that_of_trying_every_choice() {

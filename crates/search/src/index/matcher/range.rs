@@ -15,7 +15,7 @@ use crate::index::numbers::{NumberIndex, key_of, number_of};
 use crate::index::sorted::KeyedId;
 use crate::index::{DocId, Index};
 use crate::schema::FieldId;
-use crate::types::geo::Point;
+use crate::types::Point;
 
 /// A numeric range is narrow if it matches at most `1 / NARROW_SHARE` of the documents.
 const NARROW_SHARE: usize = 4;

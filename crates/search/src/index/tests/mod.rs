@@ -5,8 +5,7 @@ mod model;
 use std::sync::{Arc, LazyLock};
 
 use super::*;
-use crate::base::hash::HashSeed;
-use crate::base::rng::Rng;
+use crate::base::{HashSeed, Rng};
 use crate::query::{Query, QueryOptions, Scorer};
 use crate::schema::Language;
 use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Type};

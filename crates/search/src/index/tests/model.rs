@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
 use super::*;
+use crate::base::Rng;
 use crate::base::glob::{self, Case};
-use crate::base::rng::Rng;
 use crate::query::{Knn, Node, Pattern};
 use crate::schema::Language;
-use crate::types::geo::Point;
+use crate::types::Point;
 
 /// The fields of `Model::new`. Three of the TEXT fields share a bit of the postings.
 const NAMES: [&str; 8] = ["t", "u", "v", "w", "g", "n", "p", "x"];

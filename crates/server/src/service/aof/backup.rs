@@ -19,13 +19,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::reason;
-use crate::base::host::Host;
-use crate::base::log;
-use crate::persistence::aof::background::{NewManifest, Order, Pin, PinFailure};
-use crate::persistence::aof::manifest::{Manifest, Names, path_of};
-use crate::persistence::aof::{AofState, Trust};
-use crate::persistence::backup::BackupState;
-use crate::persistence::{Backup, Persistence};
+use crate::base::{Host, log};
+use crate::persistence::aof::{AofState, Manifest, Names, NewManifest, Order, Pin, PinFailure, Trust, path_of};
+use crate::persistence::{Backup, BackupState, Persistence};
 use crate::resp::CommandError;
 use crate::state::Server;
 use crate::state::client::wake::refuse_aof_waiter;

@@ -36,24 +36,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, reason};
-use crate::base::host::Host;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, Host, MonoTime, PropagationOffset, log};
 use crate::config::{AppendFsync, Config};
 use crate::keyspace::SnapshotSize;
-use crate::persistence::Persistence;
-use crate::persistence::aof::background::{Background, Order, sync_names};
-use crate::persistence::aof::checksum::SharedChecksum;
-use crate::persistence::aof::lineage::Lineage;
-use crate::persistence::aof::manifest::{Manifest, Names};
-use crate::persistence::aof::writer::Writer;
-use crate::persistence::aof::{Aof, AofState, Trust};
-use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::RdbWriter;
-use crate::persistence::snapshot::PieceSink;
-use crate::persistence::state::LoadedFrom;
+use crate::persistence::aof::{
+    Aof, AofState, Background, Lineage, Manifest, Names, Order, SharedChecksum, Trust, Writer, sync_names,
+};
+use crate::persistence::rdb::{FileSink, RdbWriter};
+use crate::persistence::{LoadedFrom, Persistence, PieceSink};
 use crate::replication::Replication;
 use crate::service::PersistenceContext;
 use crate::state::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};

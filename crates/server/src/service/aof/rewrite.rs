@@ -24,24 +24,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use crate::base::disk::{parent, reason};
-use crate::base::host::Host;
 use crate::base::job::Urgency;
-use crate::base::log;
-use crate::base::time::Now;
+use crate::base::{Host, Now, log};
 use crate::config::{AppendFsync, Config};
-use crate::persistence::Persistence;
-use crate::persistence::aof::background::{Commit, Order};
-use crate::persistence::aof::checksum::SharedChecksum;
-use crate::persistence::aof::lineage::Lineage;
-use crate::persistence::aof::rewrite::CommandSink;
-use crate::persistence::aof::successor::Successor;
-use crate::persistence::aof::writer::Writer;
-use crate::persistence::aof::{Aof, AofState, Committing, Rewrite, Trust};
+use crate::persistence::aof::{
+    Aof, AofState, CommandSink, Commit, Committing, Lineage, Order, Rewrite, SharedChecksum, Successor, Trust, Writer,
+};
 use crate::persistence::claims::Written;
-use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::RdbWriter;
-use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
-use crate::persistence::state::{Purpose, Running};
+use crate::persistence::rdb::{FileSink, RdbWriter};
+use crate::persistence::{Persistence, PieceSink, Purpose, Running, SnapshotEnd};
 use crate::service::workers;
 use crate::state::Server;
 

@@ -1,6 +1,6 @@
 //! Reports to the cluster's state machine whether this server's state allows a failback.
 
-use crate::cluster::failback::FailbackFacts;
+use crate::cluster::FailbackFacts;
 use crate::replication::replicas::Replica;
 use crate::service::sync_replication::master::is_successor;
 use crate::state::Server;

@@ -3,22 +3,19 @@
 //! It does not block the server. A key is locked from when its value is sent until the reply arrives: writers wait
 //! (`dispatch::migration_gates`), readers are served. A window bounds the bytes in flight.
 
-use crate::base::commit::CommitEpoch;
-use crate::base::link::{LinkEnd, LinkId, LinkOwner};
-use crate::base::log;
-use crate::base::slot::Slot;
-use crate::base::time::{MonoTime, UnixMillis};
+use crate::base::{CommitEpoch, LinkEnd, LinkId, LinkOwner, MonoTime, Slot, UnixMillis, log};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{Keyspace, Notify};
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
 use crate::state::client::wake;
-use crate::state::migrate::{Migrations, Sent, Target, Transfer, Way};
+use crate::state::migrate::{Migrations, Sent, Way};
 use crate::state::sync_replication::SyncReplication;
-use crate::state::{Action, Server};
+use crate::state::{Action, Server, Target, Transfer};
 
 use crate::dispatch::deliver;
+use crate::persistence::rdb;
 
 /// Bytes of values that may be in flight at a time. A longer value is sent alone.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -217,7 +214,7 @@ fn send_keys(
         }
         let left_ms = entry.expire_at().map_or(0, |at| at.saturating_sub(now.0).max(1)).to_string();
         let is_wide = way.wants_wide;
-        let payload = crate::persistence::rdb::redis_8_12::dump_with_blessing(entry)
+        let payload = rdb::dump_with_blessing(entry)
             .unwrap_or_else(|| if is_wide { encode::dump_widely(entry) } else { encode::dump(entry) });
         let name: &[u8] = if config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" };
         let mut words = vec![name, &key, left_ms.as_bytes(), &payload];

@@ -1,21 +1,19 @@
 //! Connects the cluster's state machine to the server: the facts that it needs, and the effects of its events on
 //! clients and keys. Deliberately absent: the bus protocol (`crate::cluster`). Called by `node` and `commands`.
 
-pub mod failback;
+mod failback;
 pub mod migrate;
-pub mod nodes_conf;
+mod nodes_conf;
 pub mod reconnect;
 pub mod repair;
 pub mod setslot;
 
-use crate::base::commit::CommitEpoch;
-use crate::base::log;
-use crate::base::slot::Slot;
-use crate::base::time::Now;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
+pub use failback::{RESTORE_CLIENT_NAME, failback_facts};
+pub use nodes_conf::NodesConf;
+
+use crate::base::{CommitEpoch, Now, Slot, log};
 use crate::cluster::wire::Durability;
-use crate::cluster::{Cluster, Event, Readiness};
+use crate::cluster::{Cluster, Event, NodeId, Readiness, SlotSet};
 use crate::config::{AppendFsync, Config};
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;

@@ -6,10 +6,8 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use crate::base::disk::{FileLock, parent, reason};
-use crate::base::host::Host;
-use crate::base::link::LinkId;
-use crate::base::table::Table;
-use crate::persistence::state_file::StateFile;
+use crate::base::{Host, LinkId, Table};
+use crate::persistence::StateFile;
 
 /// Packets are dropped while this many bytes wait for the disk.
 const HELD_BYTES_MAX: usize = 64 << 20;

@@ -5,7 +5,7 @@
 //! counts the keys of an open slot and then closes it, requests for missing keys wait (`dispatch::migration_gates`) until keys
 //! have stopped arriving. SETSLOT STABLE alone delays nothing.
 
-use crate::base::slot::Slot;
+use crate::base::Slot;
 use crate::cluster::Cluster;
 use crate::state::client::wake;
 use crate::state::migrate::Migrations;

@@ -1,19 +1,16 @@
 //! CLUSTER SETSLOT on a master with replicas. The change is replicated before the master applies it, so that it
 //! survives a failover.
 
-use crate::base::commit::ReplOffset;
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::admin::SlotAction;
-use crate::cluster::node::{MYSELF, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::base::{ReplOffset, Slot};
+use crate::cluster::{Cluster, MYSELF, NodeKey, SlotAction, SlotSet};
 use crate::dispatch::redirect::redirect_blocked;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::service::sync_replication;
-use crate::state::client::blocking::{Block, SlotChange, TimeoutReply};
+use crate::state::client::blocking::SlotChange;
 use crate::state::client::wake::{change_wait, unblock_client, waits_for};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::proxy::View;
 use crate::state::slot_transfer::functions_for;
 use crate::state::sync_replication::SyncReplication;

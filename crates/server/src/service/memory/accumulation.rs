@@ -4,7 +4,7 @@
 //! fieldsets of HIMPORT. Loaded scripts accumulate too, but belong to no client. Unread messages cannot be refused,
 //! so their recipients are closed. Neither can a tracked read, so the tracking table invalidates other keys.
 
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::resp::CommandError;
 use crate::state::client::closing::{self, Holder, Shortage};
 use crate::state::client::messages::BACKLOG_MIN;

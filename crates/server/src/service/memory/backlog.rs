@@ -4,8 +4,7 @@
 //! process has free instead, as Redis's child process would. Writers keep waiting only if no memory is free. A consumer
 //! is aborted only if it has stopped making progress.
 
-use crate::base::account::Account;
-use crate::base::log;
+use crate::base::{Account, log};
 use crate::dispatch::backpressure;
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};

@@ -15,7 +15,7 @@
 //! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap falls only
 //! when the resident memory grows, and nothing waits for the resident size to fall.
 
-use crate::base::host::Slack;
+use crate::base::Slack;
 use crate::state::client::messages::BACKLOG_MIN;
 use crate::state::paid_defrag::Pages;
 use crate::state::pressure::{Level, UNLIMITED};

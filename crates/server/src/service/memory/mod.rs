@@ -1,7 +1,7 @@
 //! Keeps the working memory within its budget, and the process within its limit. Deliberately absent: the accounts
 //! themselves (`state::memory`) and eviction (`dispatch::memory`). Called by `node`.
 
-pub mod accumulation;
+mod accumulation;
 mod backlog;
 mod decision;
 mod process_limit;
@@ -10,7 +10,9 @@ mod reply_spill;
 mod room;
 pub mod uploads;
 
-use crate::base::account::Account;
+pub use accumulation::{check_client_state, check_script_cache};
+
+use crate::base::Account;
 use crate::dispatch::memory;
 use crate::state::Server;
 use crate::state::client::messages;

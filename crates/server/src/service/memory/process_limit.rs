@@ -5,16 +5,12 @@ use std::sync::Arc;
 
 use super::decision::{self, Decision, Holdings, RELEASED_MIN, Reading, Response, decide};
 use super::{accumulation, relief, reply_spill, uploads};
-use crate::base::account::Account;
-use crate::base::host::Host;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{Account, Host, MonoTime, log};
 use crate::dispatch::defrag;
 use crate::state::Server;
 use crate::state::memory::Memory;
 use crate::state::pressure::{Pressure, UNLIMITED};
-use crate::storage::alloc;
-use crate::storage::arena::purge_completely;
+use crate::storage::{alloc, purge_completely};
 
 /// The interval between two readings of the host's memory limit, which can change while the process runs in a
 /// container.

@@ -1,9 +1,8 @@
 //! Frees memory near the process's limit by closing cursors and clients, and by aborting background work.
 
 use super::decision::{ABORTED_MIN, RELEASED_MIN, Relief};
-use crate::base::account::Account;
-use crate::base::log;
-use crate::resp::output::spill::spilled_bytes;
+use crate::base::{Account, log};
+use crate::resp::output::spilled_bytes;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};

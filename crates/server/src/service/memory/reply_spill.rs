@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::resp::output::spill::{FatalSize, SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
+use crate::resp::output::{FatalSize, SPILLED_OUTPUT_MIN, SpillSettings, spill_output, spilled_bytes};
 use crate::service::snapshot;
 use crate::state::client::closing::{self, Holder, Shortage};
 use crate::state::pressure::{self, Level};

@@ -3,12 +3,9 @@
 //! The batches travel as bulk strings on the acknowledgement link, outside the stream and its offsets. Each cron run
 //! sends at most one, to a replica that keeps up and has answered the previous one with `REPLCONF access-ack`.
 
-use crate::base::account::Account;
-use crate::base::link::LinkId;
-use crate::base::time::MonoTime;
+use crate::base::{Account, LinkId, MonoTime};
 use crate::dispatch::memory::eviction_policy;
-use crate::keyspace::access_hints::{AccessScan, apply_access_hints};
-use crate::keyspace::evict::VictimOrder;
+use crate::keyspace::{AccessScan, VictimOrder, apply_access_hints};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::wire::LINK_REQUEST;

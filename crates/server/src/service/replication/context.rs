@@ -1,13 +1,11 @@
 //! The subset of the server's state that replication uses.
 
-use crate::base::host::Host;
-use crate::base::time::Now;
+use crate::base::{Host, Now};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
-use crate::replication::Replication;
-use crate::replication::spool::Sharing;
+use crate::replication::{Replication, Sharing};
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propagation, Server, Stats};
 

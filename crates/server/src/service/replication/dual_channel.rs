@@ -11,13 +11,10 @@
 //! gets the stream during the snapshot. `Channel::Snapshot` marks the second connection, and holds the client ID of the
 //! first once that is known. A `Place` retains the log from an offset, for a replica that is expected to request it.
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::replication::Replication;
+use crate::base::{MonoTime, ReplOffset, log};
 use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, Stage};
-use crate::replication::retention::{Absent, Place};
+use crate::replication::{Absent, Place, Replication};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 use crate::state::ClientId;
 

@@ -9,15 +9,12 @@
 //! | `InProgress` | the target takes over | `None`, as replica |
 //! | `InProgress` | the target refuses or is not reached in time, or FAILOVER ABORT | `None`, as master |
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset, log};
 use crate::config::ReplicaOf;
-use crate::replication::Replication;
-use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Phase;
 use crate::replication::replicas::Replica;
-use crate::state::{ClientId, Pause, PauseCause, Server};
+use crate::replication::{Failover, Replication, Target};
+use crate::state::{ClientId, Pause, PauseCause, Server, config_rewrite};
 
 use super::{master, replica};
 
@@ -127,7 +124,7 @@ fn warn_of_silent_target(failover: &Failover) {
 fn start_promotion(server: &mut Server, target: Target, timeout_us: u64) {
     replica::follow(server, &target.host, target.port);
     server.config.replicaof = ReplicaOf { host: target.host.as_str().into(), port: target.port };
-    crate::state::config_rewrite::note_assigned(server, "replicaof");
+    config_rewrite::note_assigned(server, "replicaof");
     // Allow at least `ANSWER_US_MIN`, because a busy target may still reply. Redis waits for it indefinitely.
     let answer_timeout_us = if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 };
     let until = deadline_after(server, answer_timeout_us);

@@ -14,31 +14,20 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use crate::base::commit::ReplOffset;
 use crate::base::disk::{Disk, parent, reason};
-use crate::base::host::Host;
 use crate::base::job::Urgency;
-use crate::base::log;
+use crate::base::{Host, ReplOffset, log};
 use crate::config::{Config, ReplDisklessLoad};
-use crate::keyspace::Keyspace;
-use crate::keyspace::load::OnExisting;
-use crate::persistence::aof::AofState;
-use crate::persistence::aof::lineage::Lineage;
+use crate::keyspace::{Keyspace, OnExisting};
+use crate::persistence::aof::{AofState, Lineage};
 use crate::persistence::claims::{Claimant, Written};
-use crate::persistence::load::{Head, LoadSource, Loaded, RdbSource};
-use crate::persistence::rdb::BadFormat;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
-use crate::persistence::state::{LoadedAside, LoadedFrom};
-use crate::replication::Replication;
-use crate::replication::feed::{Completeness, Feed};
-use crate::replication::incoming::{Destination, Incoming};
-use crate::replication::incoming_file::IncomingFile;
+use crate::persistence::rdb::{BadFormat, LoadError, LoadOptions, LoadReport, RdbLoader, Reader};
+use crate::persistence::{Head, LoadSource, Loaded, LoadedAside, LoadedFrom, RdbSource};
 use crate::replication::log::Log;
+use crate::replication::{Completeness, Destination, Feed, Incoming, IncomingFile, Replication};
 use crate::service::replication::ReplicationContext;
 use crate::service::sync_replication::SyncContext;
-use crate::state::Server;
-use crate::state::scripting::Freeing;
+use crate::state::{Freeing, Server};
 
 use super::lost_data::{BEGAN_EMPTY, has_keys};
 use super::{master, replica};

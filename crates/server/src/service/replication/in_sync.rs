@@ -7,7 +7,7 @@
 //!
 //! A proxy can turn a reset into an EOF, so the master also reports on the bus when the link closes or stays behind.
 
-use crate::cluster::node::NodeId;
+use crate::cluster::NodeId;
 use crate::resp::CommandError;
 use crate::service::replication::ReplicationContext;
 use crate::state::{ClientId, Server};

@@ -18,14 +18,12 @@
 //! In its handshake the replica announces `Offers`: whether it refuses an empty master (`keeps_data`) or a stale one
 //! (`keeps_newer`), and whether it can replace a master that has lost all data (`replaces_empty`) or its latest writes (`replaces_stale`).
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
+use crate::base::{MonoTime, ReplOffset, log};
+use crate::cluster::NodeId;
 use crate::keyspace::{DbIndex, Keyspace};
+use crate::persistence::Head;
 use crate::persistence::last_run::{LastRun, RunState};
-use crate::persistence::load::Head;
-use crate::persistence::rdb::load::LoadError;
+use crate::persistence::rdb::LoadError;
 use crate::replication::Replication;
 use crate::replication::master_link::{Offers, Refusal, SafetyCopy};
 use crate::resp::CommandError;

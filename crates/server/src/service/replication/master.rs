@@ -14,24 +14,18 @@
 //! `Sharing` is the snapshot that replicas are receiving: its `spool` buffers the bytes, and `is_whole` is set once all
 //! of them have been produced.
 
-pub mod output;
+mod output;
 mod shared_snapshot;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::account::Account;
-use crate::base::commit::ReplOffset;
 use crate::base::disk::reason;
-use crate::base::host::Host;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::replication::Replication;
+use crate::base::{Account, Host, MonoTime, ReplOffset, log};
 use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
-use crate::replication::retention::Absent;
-use crate::replication::temp_file::DiskQueue;
+use crate::replication::{Absent, DiskQueue, Replication};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 use crate::state::client::address::host_of;
 use crate::state::client::wake::unblock_client;
@@ -44,7 +38,7 @@ use crate::service::event::Event;
 use crate::service::{aof, history, snapshot, sync_replication};
 
 pub use crate::service::history::activate;
-pub use output::{feed, has_more, send_stream};
+pub use output::{feed, has_more, send_stream, skip_turn};
 use shared_snapshot::abort_unused_snapshot;
 pub(crate) use shared_snapshot::snapshot_ended;
 pub use shared_snapshot::{begin_snapshot, drop_snapshot, share};

@@ -9,7 +9,7 @@ pub mod full_sync;
 pub mod in_sync;
 pub mod lost_data;
 pub mod master;
-pub mod older_replicas;
+mod older_replicas;
 pub(super) mod recovery;
 pub mod replica;
 pub(super) mod retention;
@@ -18,6 +18,7 @@ pub(super) mod spill;
 pub mod stale_master;
 
 pub use context::ReplicationContext;
+pub use older_replicas::check_sync;
 
 /// The `flush` argument that closes a client's connection without sending its pending output.
 const DISCARD_OUTPUT: bool = false;

@@ -15,14 +15,11 @@
 //! A `Lockout` records a refused sync for INFO.
 
 use super::master::name_of;
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::cluster::node::MYSELF;
+use crate::base::{MonoTime, ReplOffset, log};
+use crate::cluster::MYSELF;
 use crate::keyspace::Keyspace;
-use crate::replication::Replication;
-use crate::replication::features::{Feature, FeatureSet};
 use crate::replication::replicas::Replica;
+use crate::replication::{Feature, FeatureSet, Replication};
 use crate::resp::CommandError;
 use crate::search::catalog::Catalog;
 use crate::service::replication::DISCARD_OUTPUT;

@@ -1,9 +1,7 @@
 //! Recovery: a master temporarily replicates from a member of its in-sync set to get its data back.
 //! `sync_replication::recovery` decides when.
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset, log};
 use crate::replication::master_link::Phase;
 use crate::service::sync_replication::SyncContext;
 use crate::state::Server;

@@ -3,13 +3,11 @@
 //!
 //! Each retained offset is a `Place` in `Replication::places`.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::cluster::node::Nodes;
+use crate::base::{MonoTime, log};
+use crate::cluster::Nodes;
 use crate::config::{Config, OutputBufferLimit, OutputBufferLimits};
 use crate::replication::replicas::Replica;
-use crate::replication::retention::{Absent, Place};
-use crate::replication::{BACKLOG_MIN, Replication};
+use crate::replication::{Absent, BACKLOG_MIN, Place, Replication};
 use crate::service::replication::ReplicationContext;
 
 /// Maximum bytes pending for a replica if `client-output-buffer-limit replica` has its default value.

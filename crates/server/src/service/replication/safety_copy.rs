@@ -8,14 +8,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, parent, reason};
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::config::Config;
 use crate::persistence::last_run::LastRun;
-use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::{RdbOptions, RdbWriter};
-use crate::persistence::snapshot::SnapshotEnd;
-use crate::persistence::state::Purpose;
+use crate::persistence::rdb::{FileSink, RdbOptions, RdbWriter};
+use crate::persistence::{Purpose, SnapshotEnd};
 use crate::replication::Replication;
 use crate::replication::master_link::SafetyCopy;
 use crate::service::PersistenceContext;

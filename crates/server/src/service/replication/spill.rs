@@ -7,13 +7,10 @@
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::replication::Replication;
+use crate::base::{ReplOffset, log};
 use crate::replication::replicas::Stage;
-use crate::replication::retention::Absent;
-use crate::service::replication::DISCARD_OUTPUT;
-use crate::service::replication::ReplicationContext;
+use crate::replication::{Absent, Replication};
+use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 use crate::state::{ClientId, Server};
 
 use super::master;

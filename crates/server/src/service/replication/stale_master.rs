@@ -15,11 +15,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::persistence::aof::position::{LAST_KNOWN_FIELD, Position};
+use crate::base::{ReplOffset, log};
+use crate::persistence::aof::{LAST_KNOWN_FIELD, Position};
 use crate::persistence::last_run::{LastRun, SAVE_NUMBER_FIELD, SaveNumber};
-use crate::persistence::rdb::load::LoadReport;
+use crate::persistence::rdb::LoadReport;
 use crate::replication::StartPosition;
 use crate::resp::CommandError;
 use crate::state::sentinel_group::{Comparison, Stage};

@@ -1,7 +1,7 @@
 //! Requests of the search protocol to several masters at once, this node included.
 
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
+use crate::base::MonoTime;
+use crate::cluster::NodeId;
 use crate::service::task::SearchContext;
 use crate::service::task::call::{CHECK_US, RemoteCall, check_wait};
 use crate::service::task::refusal::Protocol;

@@ -7,9 +7,8 @@
 
 use std::sync::Arc;
 
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, NodeId};
+use crate::base::{MonoTime, Slot};
+use crate::cluster::{MYSELF, NodeId};
 use crate::config::Config;
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};

@@ -3,8 +3,7 @@
 
 use std::rc::{Rc, Weak};
 
-use crate::base::account::Account;
-use crate::base::rng::Rng;
+use crate::base::{Account, Rng};
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};

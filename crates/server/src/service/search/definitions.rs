@@ -6,7 +6,7 @@ use crate::acl::Acl;
 use crate::cluster::Cluster;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::keyspace::{Freeing, Keyspace, Notify};
-use crate::replication::features::{Feature, FeatureSet};
+use crate::replication::{Feature, FeatureSet};
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};

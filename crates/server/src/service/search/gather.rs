@@ -5,9 +5,9 @@
 //! source no longer had. Likewise, if a shard loses a slot during the query, the slot's new owner is queried
 //! afterwards.
 
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
-use crate::search::plan::Partial;
+use crate::base::MonoTime;
+use crate::cluster::NodeId;
+use crate::search::Partial;
 use crate::service::task::{SearchContext, shards};
 use crate::state::Server;
 use crate::state::search::Step;

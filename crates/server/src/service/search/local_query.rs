@@ -1,14 +1,13 @@
 //! Runs a query on this server's index.
 
-use crate::base::time::MonoTime;
-use crate::cluster::slots::SlotSet;
-use crate::keyspace::Keyspace;
-use crate::keyspace::db::is_due;
+use crate::base::MonoTime;
+use crate::cluster::SlotSet;
 use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
+use crate::keyspace::{Keyspace, is_due};
 use crate::resp::CommandError;
 use crate::search::catalog::not_found;
 use crate::search::evaluation::{Collector, Plan, ShardResult};
-use crate::search::schema::info::Summary;
+use crate::search::schema::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::service::task::SearchContext;
 use crate::storage::alloc;

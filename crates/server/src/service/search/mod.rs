@@ -4,19 +4,22 @@
 //! the same protocol.
 
 pub(super) mod calls;
-pub mod catalog_sync;
+mod catalog_sync;
 pub mod cursor;
 pub mod definitions;
 mod gather;
 mod local_query;
 pub mod protocol;
-pub mod purge;
-pub mod query;
-pub mod shard;
+mod purge;
+mod query;
+mod shard;
 pub mod vocabulary;
 
-pub use super::task::shards::is_alone;
-pub use super::task::{SearchContext, access, links, scheduler};
+pub use super::task::{SearchContext, access, is_alone, links, scheduler};
+pub use catalog_sync::{CatalogTask, Purpose};
+pub use purge::DropTask;
+pub use query::QueryTask;
+pub use shard::Execution;
 
 use super::task::{ready, writes};
 use crate::state::Server;

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::keyspace::indexes::Origin;
 use crate::search::catalog::{Encoded, Stamp};
-use crate::search::evaluation;
-use crate::search::plan::{Kind, Partial};
+use crate::search::{Kind, Partial, evaluation};
 
 use super::access::Caller;
 pub use crate::service::sweep::{Prefix, SweepRequest, Swept};

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use crate::acl::Acl;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
+use crate::base::MonoTime;
+use crate::cluster::NodeId;
 use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
 use crate::search::evaluation::{Merger, Plan, ShardResult};
-use crate::search::plan::Kind;
 use crate::search::schema::Definition;
-use crate::search::{Budget, Progress, Shards, evaluation};
+use crate::search::{Budget, Kind, Progress, Shards, evaluation};
 use crate::service::task::SearchContext;
 use crate::service::task::attempts::Attempts;
 use crate::state::search::{Step, Task};

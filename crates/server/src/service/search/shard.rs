@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
-use crate::cluster::slots::SlotSet;
+use crate::base::{MonoTime, Slot};
+use crate::cluster::{NodeId, SlotSet};
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Encoded};
 use crate::search::evaluation::Plan;
-use crate::search::plan::Kind;
-use crate::search::{Progress, Shards};
+use crate::search::{Kind, Progress, Shards};
 use crate::service::task::SearchContext;
 use crate::service::task::shards::cluster_of;
 use crate::state::Server;

@@ -7,8 +7,7 @@ use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Words};
 use crate::search::schema::Definition;
-use crate::search::vocabulary::{Dump, WordChange};
-use crate::search::{Budget, Progress, evaluation};
+use crate::search::{Budget, Dump, Progress, WordChange, evaluation};
 use crate::state::search::{Step, Task};
 use crate::state::{CommandResult, Outcome, Server, ServerContext};
 

@@ -1,8 +1,6 @@
 //! The subset of the server's state that atomic slot migration uses.
 
-use crate::base::host::Host;
-use crate::base::rng::Rng;
-use crate::base::time::Now;
+use crate::base::{Host, Now, Rng};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;

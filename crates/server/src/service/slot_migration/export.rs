@@ -32,24 +32,18 @@
 //! the `encoder` thread, which exists until all keys are encoded, into the `outbox`. `unsent` counts the bytes that the
 //! link has taken from there but not yet written.
 
-use crate::base::link::{LinkEnd, LinkId, LinkOwner};
-use crate::base::log;
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
-use crate::base::time::{MonoTime, Now};
-use crate::cluster::Cluster;
-use crate::cluster::node::{MYSELF, NodeId, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::base::{LinkEnd, LinkId, LinkOwner, MonoTime, Now, Rng, Slot, log};
+use crate::cluster::{Cluster, MYSELF, NodeId, NodeKey, SlotSet};
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
-use crate::persistence::slot_stream::{Encoded, SlotStream};
+use crate::persistence::{Encoded, SlotStream};
+use crate::replication::Stream;
 use crate::replication::master_link::write_request;
-use crate::replication::stream::Stream;
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 use crate::state::client::wake;
-use crate::state::slot_migration::{Export, MoveState, Puller, SlotMigration, SlotMigrations};
-use crate::state::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
+use crate::state::slot_migration::{Export, Puller, SlotMigrations};
+use crate::state::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, MoveState, Server, SlotMigration};
 use crate::time_share;
 
 use super::reclaim::reclaim_if_unclaimed;

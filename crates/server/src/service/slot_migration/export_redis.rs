@@ -10,19 +10,14 @@
 //! A `Puller` holds the target's two connections: `stream` is the first, and `keys` is the second until the snapshot
 //! has been sent. An export's `about` is its reported status.
 
-use crate::base::sha;
-use crate::base::slot::Slot;
-use crate::base::time::Now;
-use crate::cluster::node::{MYSELF, NodeId};
-use crate::cluster::slots::SlotSet;
+use crate::base::{Now, Slot, sha};
+use crate::cluster::{MYSELF, NodeId, SlotSet};
 use crate::persistence::rdb::functions;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
-use crate::service::slot_migration::DISCARD_OUTPUT;
-use crate::service::slot_migration::MigrationContext;
-use crate::state::scripting::Scripting;
-use crate::state::slot_migration::{MoveState, Puller, SlotMigrations};
-use crate::state::{ClientFlags, ClientId, Server};
+use crate::service::slot_migration::{DISCARD_OUTPUT, MigrationContext};
+use crate::state::slot_migration::{Puller, SlotMigrations};
+use crate::state::{ClientFlags, ClientId, MoveState, Scripting, Server};
 
 use super::export;
 

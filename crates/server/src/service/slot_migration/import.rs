@@ -23,22 +23,18 @@
 //! `complete` also has the commit *epoch*, which numbers the turns that write and is unrelated to configuration epochs.
 //! A master is *fenced* while another node may hold its shard's in-sync record.
 
-use crate::base::commit::PropagationOffset;
-use crate::base::log;
-use crate::base::pinned::PinnedDatabases;
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, NodeId};
-use crate::cluster::slots::SlotSet;
+use crate::base::{MonoTime, PinnedDatabases, PropagationOffset, Slot, log};
+use crate::cluster::{MYSELF, NodeId, SlotSet};
 use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::service::slot_migration::DISCARD_OUTPUT;
-use crate::service::slot_migration::MigrationContext;
+use crate::service::slot_migration::{DISCARD_OUTPUT, MigrationContext};
 use crate::spec::Flags;
-use crate::state::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
-use crate::state::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
+use crate::state::slot_migration::{Import, Pull, SlotMigrations};
+use crate::state::{
+    ClientFlags, ClientId, ClientIndex, CommandId, MoveState, Propagation, Server, SlotMigration, permission,
+};
 use crate::time_share;
 
 use super::{export, export_redis, import_redis, leftovers, pause_probe};

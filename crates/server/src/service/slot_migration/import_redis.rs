@@ -11,16 +11,13 @@
 //! An import's `Fetch` holds the two links: `keys` for the snapshot, and `writes`. The import has the same number as
 //! its `writes` link. `about` is its reported status. Events of any other link are passed to `pause_probe`.
 
-use crate::base::link::LinkEnd;
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::node::{NodeId, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::base::{LinkEnd, Slot};
+use crate::cluster::{Cluster, NodeId, NodeKey, SlotSet};
+use crate::dispatch::find_command;
 use crate::replication::master_link::write_request;
 use crate::service::slot_migration::MigrationContext;
-use crate::state::peer;
-use crate::state::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
-use crate::state::{Action, Client, ClientFlags, ClientId, Clients, Server};
+use crate::state::slot_migration::{Fetch, FetchLink, SlotMigrations};
+use crate::state::{Action, Client, ClientFlags, ClientId, Clients, MoveState, Server, peer};
 use crate::time_share;
 
 use super::export::{close, connect, link};
@@ -301,7 +298,7 @@ fn apply(server: &mut Server, number: u64) {
         if argv.is_empty() {
             continue;
         }
-        match crate::dispatch::find_command(server, &argv) {
+        match find_command(server, &argv) {
             // Executing the command may finish or abort the import.
             Ok(id) => import::take(server, index, id, &argv),
             Err(error) => abort(

@@ -3,10 +3,8 @@
 //! A trim begins when a master loses slots, or finds keys that a former master of its shard has not deleted.
 //! `export::work` advances it by one time slice per turn.
 
-use crate::base::slot::Slot;
-use crate::cluster::Cluster;
-use crate::cluster::node::MYSELF;
-use crate::cluster::slots::SlotSet;
+use crate::base::Slot;
+use crate::cluster::{Cluster, MYSELF, SlotSet};
 use crate::dispatch::deliver;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::state::slot_migration::SlotMigrations;

@@ -6,14 +6,15 @@ pub mod export;
 pub mod export_redis;
 pub mod import;
 pub mod import_redis;
-pub mod leftovers;
+pub(crate) mod leftovers;
 mod pause_probe;
 mod reclaim;
 pub mod tasks;
 
 pub use context::MigrationContext;
+pub use leftovers::{end_leftovers_in, is_trimming};
 
-use crate::base::slot::Slot;
+use crate::base::Slot;
 use crate::keyspace::{DbIndex, Keyspace};
 
 /// The `flush` argument that closes a client's connection without sending its pending output.

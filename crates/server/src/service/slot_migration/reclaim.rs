@@ -1,7 +1,7 @@
 //! Decides when the source of an atomic slot migration may serve slots again that it has granted to the target.
 //! Called by `export`.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::cluster::Cluster;
 use crate::state::Server;
 use crate::state::slot_migration::Export;

@@ -8,15 +8,13 @@
 //! A *pull* is the request of one attempt: a link on which this node sends CLUSTER MIGRATESLOTS to the source. `about`
 //! is a migration's reported status, whose `retries` is set only for tasks.
 
-use crate::base::link::LinkEnd;
-use crate::cluster::node::{Node, NodeId, NodeKey};
-use crate::cluster::slots::SlotSet;
+use crate::base::LinkEnd;
+use crate::cluster::{Node, NodeId, NodeKey, SlotSet};
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
 use crate::service::slot_migration::MigrationContext;
-use crate::state::peer;
-use crate::state::slot_migration::{MoveState, Pull, SlotMigration};
-use crate::state::{Action, Server};
+use crate::state::slot_migration::Pull;
+use crate::state::{Action, MoveState, Server, SlotMigration, peer};
 
 use super::{export, import, import_redis, leftovers};
 

@@ -1,12 +1,9 @@
 //! The subset of the server's state that synchronous replication uses.
 
-use crate::base::host::Host;
-use crate::base::rng::Rng;
-use crate::base::time::Now;
+use crate::base::{Host, Now, Rng};
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::persistence::Persistence;
-use crate::persistence::reserve::Reserves;
+use crate::persistence::{Persistence, Reserves};
 use crate::replication::Replication;
 use crate::sentinel::Sentinel;
 use crate::state::sync_replication::SyncReplication;

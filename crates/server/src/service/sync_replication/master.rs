@@ -17,24 +17,21 @@
 //! replica. A replica's `introduction` is what it announced in its handshake. A *sponsor* is a member whose data this
 //! master has in full. `sync.wake()` schedules a `step` for the end of the turn.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
-use crate::replication::sync_replication::proposer::{Candidacy, Elector};
-use crate::replication::sync_replication::record::{Member, Record, Register, Transfer};
 use crate::replication::sync_replication::wire::{self, Ack, Heartbeat, Introduction};
-use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
+use crate::replication::sync_replication::{
+    Candidacy, Elector, HEARTBEAT_US, Member, Record, Register, Rule, Transfer,
+};
 use crate::resp::CommandError;
 use crate::service::sync_replication::SyncContext;
-use crate::state::client::address::ip_of;
 use crate::state::client::messages::note_output;
-use crate::state::client::wake;
-use crate::state::slot_transfer;
+use crate::state::client::{ip_of, wake};
 use crate::state::sync_replication::SyncReplication;
-use crate::state::{ClientId, Clients, Propagation, Server};
+use crate::state::{ClientId, Clients, Propagation, Server, slot_transfer};
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
 use crate::dispatch::unsynced;

@@ -16,19 +16,18 @@ pub mod recovery;
 pub(crate) mod replica;
 pub(crate) mod state_file;
 mod status;
-pub mod transfer;
+mod transfer;
 pub mod voting;
 
 pub use context::SyncContext;
 
-use crate::base::log;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{MonoTime, Now, log};
 use crate::cluster::Cluster;
 use crate::keyspace::Keyspace;
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
-use crate::state::sync_replication::{State, SyncReplication};
-use crate::state::{DebugSwitches, Propagation, Server};
+use crate::state::sync_replication::SyncReplication;
+use crate::state::{DebugSwitches, Propagation, Server, State};
 
 use crate::dispatch::unsynced;
 

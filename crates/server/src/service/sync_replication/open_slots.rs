@@ -5,21 +5,16 @@
 //!
 //! `slot_transfer::is_recorded` checks whether a migration to or from a node uses such a transfer.
 
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::Cluster;
-use crate::cluster::admin::SlotAction;
-use crate::cluster::node::{MYSELF, NodeId};
+use crate::base::{MonoTime, Slot};
+use crate::cluster::{Cluster, MYSELF, NodeId, SlotAction};
 use crate::keyspace::Keyspace;
-use crate::replication::sync_replication::HEARTBEAT_US;
-use crate::replication::sync_replication::record::{Record, Transfer, TransferStep};
+use crate::replication::sync_replication::{HEARTBEAT_US, Record, Transfer, TransferStep};
 use crate::service::sync_replication::SyncContext;
-use crate::state::client::blocking::{Block, TimeoutReply};
 use crate::state::client::wake::{change_wait, unblock_client};
+use crate::state::client::{Block, TimeoutReply};
 use crate::state::slot_migration::SlotMigrations;
-use crate::state::slot_transfer;
 use crate::state::sync_replication::{SlotWait, SyncReplication};
-use crate::state::{ClientId, Server};
+use crate::state::{ClientId, Server, slot_transfer};
 
 use super::{master, voting};
 use crate::service::slot_migration;

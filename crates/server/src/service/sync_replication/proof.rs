@@ -10,12 +10,11 @@
 
 use std::path::Path;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::config::{AppendFsync, Config};
-use crate::persistence::aof::manifest::Manifest;
-use crate::persistence::aof::{Aof, AofState, Trust};
+use crate::persistence::aof::{Aof, AofState, Manifest, Trust};
 use crate::persistence::last_run::fingerprint;
-use crate::replication::sync_replication::stored::{AofMark, Proof};
+use crate::replication::sync_replication::{AofMark, Proof};
 use crate::service::sync_replication::SyncContext;
 use crate::state::Server;
 use crate::state::sync_replication::{DataClaim, PendingMark, SyncReplication};

@@ -6,14 +6,11 @@
 //! earlier terms, and acquires the in-sync record as a member would. Safety depends only on that comparison, so copying
 //! the data may fail at any point without harm.
 
-use crate::base::commit::ReplOffset;
 use crate::base::crc::crc64;
-use crate::base::time::MonoTime;
-use crate::cluster::Cluster;
-use crate::cluster::node::NodeId;
+use crate::base::{MonoTime, ReplOffset};
+use crate::cluster::{Cluster, NodeId};
 use crate::replication::replicas::Replica;
-use crate::replication::sync_replication::follower::Follower;
-use crate::replication::sync_replication::proposer::Sponsor;
+use crate::replication::sync_replication::{Follower, Sponsor};
 use crate::service::sync_replication::SyncContext;
 use crate::state::sync_replication::{SponsorContact, SyncReplication};
 use crate::state::{ClientId, DebugSwitches};

@@ -4,13 +4,11 @@
 //! identifies this node's data in that record. `may_be_restored` is set while this node's membership rests only on an
 //! AOF loaded after a crash, which could be a restored backup.
 
-use crate::base::link::LinkId;
-use crate::base::time::MonoTime;
+use crate::base::{LinkId, MonoTime};
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::replication::sync_replication::HEARTBEAT_US;
-use crate::replication::sync_replication::record::CopyId;
 use crate::replication::sync_replication::wire::{Ack, Heartbeat, Introduction};
+use crate::replication::sync_replication::{CopyId, HEARTBEAT_US};
 use crate::service::sync_replication::SyncContext;
 use crate::state::DebugSwitches;
 use crate::state::sync_replication::SyncReplication;

@@ -8,12 +8,8 @@ use std::path::{Path, PathBuf};
 
 use crate::base::disk::{self, reason};
 use crate::base::log;
-use crate::persistence::reserve::StateKind;
-use crate::persistence::state_file::StateFile;
-use crate::replication::sync_replication::Rule;
-use crate::replication::sync_replication::follower::Follower;
-use crate::replication::sync_replication::record::{CopyId, StoreId};
-use crate::replication::sync_replication::stored::{Proof, Stored};
+use crate::persistence::{StateFile, StateKind};
+use crate::replication::sync_replication::{CopyId, Follower, Proof, Rule, StoreId, Stored};
 use crate::service::sync_replication::SyncContext;
 use crate::state::Server;
 use crate::state::sync_replication::{DataClaim, Saving, SyncReplication, VersionClaim};

@@ -1,13 +1,10 @@
 //! Describes the state of synchronous replication as text, for INFO, the log, and the error of refused requests.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
-use crate::replication::sync_replication::proposer::Elector;
-use crate::replication::sync_replication::record::Record;
+use crate::base::{MonoTime, log};
+use crate::replication::sync_replication::{Elector, Record};
 use crate::service::sync_replication::SyncContext;
-use crate::state::Server;
-use crate::state::slot_transfer;
-use crate::state::sync_replication::{State, Status, SyncReplication};
+use crate::state::sync_replication::{Status, SyncReplication};
+use crate::state::{Server, State, slot_transfer};
 
 use super::{master, proof, replica, voting};
 use crate::dispatch::unsynced;

@@ -10,15 +10,14 @@
 //! `Transfers::announced` holds the newest committed records of the other shards. `Transfers::finishing` holds the
 //! finished imports, each with the epoch that must be durable before this shard takes the slots.
 
-use crate::base::commit::CommitEpoch;
-use crate::cluster::Cluster;
-use crate::cluster::node::{MYSELF, Node, NodeId};
-use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep, Version};
+use crate::base::CommitEpoch;
+use crate::cluster::{Cluster, MYSELF, Node, NodeId};
+use crate::replication::sync_replication::{Record, Register, Transfer, TransferStep, Version};
 use crate::service::sync_replication::SyncContext;
-use crate::state::Server;
-use crate::state::slot_migration::{MoveState, SlotMigration, SlotMigrations};
+use crate::state::slot_migration::SlotMigrations;
 use crate::state::slot_transfer::{is_pending, shard_of, slots_of, union};
 use crate::state::sync_replication::{Recipient, SyncReplication};
+use crate::state::{MoveState, Server, SlotMigration};
 
 use super::{open_slots, voting};
 use crate::service::slot_migration::{MigrationContext, export, import};

@@ -11,23 +11,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::commit::CommitEpoch;
-use crate::base::log;
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
-use crate::cluster::{Cluster, InSyncFacts, JOINT_STOP_US};
+use crate::base::{CommitEpoch, MonoTime, Slot, log};
+use crate::cluster::{Cluster, InSyncFacts, JOINT_STOP_US, MYSELF, Node, NodeFlags, NodeId};
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::Replication;
-use crate::replication::sync_replication::proposer::{Answer, Elector};
-use crate::replication::sync_replication::record::{Register, Voter};
 use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
+use crate::replication::sync_replication::{Answer, Elector, Register, Voter};
 use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
 use crate::service::sync_replication::SyncContext;
 use crate::state::client::messages;
 use crate::state::sync_replication::{QueuedMessage, Recipient, SyncReplication};
-use crate::state::{ClientId, Server};
-use crate::state::{DebugSwitches, slot_transfer};
+use crate::state::{ClientId, DebugSwitches, Server, slot_transfer};
 
 use super::{master, open_slots, replica, state_file, transfer};
 

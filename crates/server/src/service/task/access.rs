@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Acl;
-use crate::acl::selector::{KeyAccess, Selector};
+use crate::acl::selector::KeyAccess;
+use crate::acl::{Acl, Selector};
 use crate::keyspace::DbIndex;
 use crate::resp::CommandError;
 use crate::search::schema::Schema;

@@ -1,6 +1,6 @@
 //! The policy for repeating a command that needs other shards.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::config::Config;
 use crate::resp::CommandError;
 use crate::state::Server;

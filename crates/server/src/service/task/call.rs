@@ -2,8 +2,8 @@
 
 use serde::de::DeserializeOwned;
 
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeId;
+use crate::base::MonoTime;
+use crate::cluster::NodeId;
 use crate::state::Server;
 use crate::state::search::Inbox;
 

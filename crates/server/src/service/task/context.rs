@@ -1,8 +1,7 @@
 //! The subset of the server's state that tasks use.
 
 use crate::acl::Acl;
-use crate::base::host::Host;
-use crate::base::time::Now;
+use crate::base::{Host, Now};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;

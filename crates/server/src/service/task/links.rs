@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::base::account::Account;
-use crate::base::link::{LinkId, LinkOwner};
-use crate::cluster::node::NodeId;
-use crate::resp::reply::write_command;
+use crate::base::{Account, LinkId, LinkOwner};
+use crate::cluster::NodeId;
+use crate::resp::write_command;
 use crate::state::Action;
 use crate::state::peer::{self, frame};
 use crate::state::search::{Inbox, Link, Search};

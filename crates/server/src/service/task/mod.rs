@@ -10,10 +10,12 @@ pub mod links;
 pub(super) mod message;
 pub(super) mod refusal;
 pub mod scheduler;
-pub mod shards;
+pub(crate) mod shards;
 pub(super) mod writes;
 
+pub use access::Caller;
 pub use context::SearchContext;
+pub use shards::is_alone;
 
 /// Evaluates to the result of a finished step. If the step is not finished, returns it from the enclosing function.
 macro_rules! ready {

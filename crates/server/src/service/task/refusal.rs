@@ -3,8 +3,7 @@
 //! Errors travel between nodes as text, and the nodes that matter here run older releases, whose texts cannot change.
 //! This module derives the kind of an error from that text, so that no task has to.
 
-use crate::cluster::Cluster;
-use crate::cluster::node::NodeId;
+use crate::cluster::{Cluster, NodeId};
 use crate::resp::CommandError;
 use crate::state::peer;
 

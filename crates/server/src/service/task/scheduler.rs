@@ -1,7 +1,6 @@
 //! Runs tasks and index backfills within a time budget per turn, and delivers the replies.
 
-use crate::base::account::{Account, Charge};
-use crate::base::time::MonoTime;
+use crate::base::{Account, Charge, MonoTime};
 use crate::dispatch::memory::{self, Room};
 use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
 use crate::keyspace::Keyspace;
@@ -11,7 +10,7 @@ use crate::state::client::messages::write_error;
 use crate::state::client::wake;
 use crate::state::search::{Running, Search, Step, Task};
 use crate::state::{
-    ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason,
+    ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason, audit,
 };
 use crate::storage::alloc;
 use crate::time_share;
@@ -222,7 +221,7 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     match result {
         Ok(mut out) => client.out.append(&mut out),
         Err(error) => {
-            crate::state::audit::note_error(server, index, &error, crate::acl::Context::Toplevel);
+            audit::note_error(server, index, &error, crate::acl::Context::Toplevel);
             write_error(server, index, &error.to_string());
         }
     }

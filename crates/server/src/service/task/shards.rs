@@ -2,9 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use crate::base::slot::SLOTS;
-use crate::cluster::Cluster;
-use crate::cluster::node::{Node, NodeId};
+use crate::base::SLOTS;
+use crate::cluster::{Cluster, Node, NodeId};
 use crate::resp::CommandError;
 use crate::state::Server;
 

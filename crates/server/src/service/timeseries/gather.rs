@@ -12,15 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::report::Report;
 use super::scan::{Found, Partial, Scan, command_error};
-use crate::cluster::node::NodeId;
+use crate::cluster::NodeId;
 use crate::resp::{CommandError, Reply};
-use crate::service::task::SearchContext;
-use crate::service::task::access::Caller;
 use crate::service::task::attempts::Attempts;
 use crate::service::task::call::{CHECK_US, RemoteCall};
 use crate::service::task::message::{self, Failure};
 use crate::service::task::refusal::Protocol;
-use crate::service::task::shards::{self, is_alone};
+use crate::service::task::{Caller, SearchContext, is_alone, shards};
 use crate::state::search::{Step, Task};
 use crate::state::{Server, ServerContext};
 

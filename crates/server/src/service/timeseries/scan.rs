@@ -7,15 +7,14 @@ use russet_timeseries::arguments::{Output, Selection, Shown};
 use russet_timeseries::{Aggregator, Error, LabelScan, Range, Rows, Sample, Series, check_empty_buckets};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Cluster;
-use crate::cluster::slots::SlotSet;
+use crate::cluster::{Cluster, SlotSet};
 use crate::keyspace::{Db, DbIndex};
 use crate::resp::CommandError;
-use crate::service::task::access::Caller;
+use crate::service::task::Caller;
 use crate::service::task::message::Failure;
 use crate::state::Server;
 use crate::state::search::MigrationHold;
-use crate::types::timeseries::read_series;
+use crate::types::read_series;
 
 /// The work of one step, in the units of `Range::run`.
 pub const STEP_BUDGET: usize = 32 * 1024;

@@ -4,9 +4,12 @@
 //! program's writer thread. There is deliberately no filter, and no command can affect the log.
 
 pub mod commands;
-pub mod denial;
-pub mod queue;
+mod denial;
+mod queue;
 pub mod record;
+
+pub use denial::{SORT_BY_DENIED, SORT_GET_DENIED};
+pub use queue::{AuditLog, BATCH_BYTES_MAX};
 
 use self::denial::is_denial;
 use self::record::{Priority, Record};

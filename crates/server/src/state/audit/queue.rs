@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::record::{Priority, Record};
-use crate::base::account::{Account, Charge, Ledger};
-use crate::base::time::UnixMillis;
+use crate::base::{Account, Charge, Ledger, UnixMillis};
 
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The most bytes that the writer takes at once.

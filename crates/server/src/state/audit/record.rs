@@ -4,7 +4,7 @@ use jiff::SignedDuration;
 use jiff::civil::datetime;
 use serde::Serialize;
 
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 
 const TEXT_BYTES_MAX: usize = 128;
 /// Further arguments are only counted. Each also costs the bytes of its quotes and its comma.

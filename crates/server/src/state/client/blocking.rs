@@ -3,12 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::slot::Slot;
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
-use crate::cluster::admin::SlotAction;
-use crate::cluster::node::NodeId;
+use crate::base::{CommitEpoch, MonoTime, PropagationOffset, Slot, Table};
+use crate::cluster::{NodeId, SlotAction};
 use crate::keyspace::DbIndex;
 use crate::storage::Type;
 use crate::storage::alloc::good_size;

@@ -6,7 +6,7 @@ use crate::storage::Shared;
 use crate::storage::template::compare_names;
 
 /// The fieldsets of a connection by their names.
-pub type Fieldsets = BTreeMap<Vec<u8>, Shared<Fieldset>>;
+pub(crate) type Fieldsets = BTreeMap<Vec<u8>, Shared<Fieldset>>;
 
 /// Field names in template order, each with the index of its value in a request.
 #[derive(Debug)]

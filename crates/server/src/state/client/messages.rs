@@ -1,9 +1,7 @@
 //! Writing to clients: error replies to the calling client, messages to any client, and the limits on pending output.
 
-use crate::base::account::Account;
-use crate::base::commit::CommitEpoch;
 pub use crate::base::quote::quoted;
-use crate::base::slot::Slot;
+use crate::base::{Account, CommitEpoch, Slot};
 use crate::pubsub::{Kind, Listener};
 use crate::resp::output::SHARE_MIN;
 use crate::resp::{Output, Proto, Reply};
@@ -11,6 +9,7 @@ use crate::state::client::closing::{self, Holder, Shortage};
 use crate::state::client::output::{self, OutputContext};
 use crate::storage::Shared;
 
+use crate::base::log;
 use crate::state::metrics::slot_stats::{self, Usage};
 use crate::state::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server};
 
@@ -30,7 +29,7 @@ const SHARED_BYTES: usize = 128;
 /// of the replication stream.
 pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
     if server.stats.count_error(line) {
-        crate::base::log::warning(
+        log::warning(
             "Errorstats stopped adding new errors because the number of errors reached the limit (128). \
              Current errors code list: see INFO errorstats",
         );
@@ -39,10 +38,10 @@ pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
         if client.flags.has(ClientFlags::REPLICA) {
             let id = client.id;
             let line = line.replace(char::is_control, " ");
-            crate::base::log::warning(&format!(
+            log::warning(&format!(
                 "Disconnecting replica {}, whose request has failed: {}",
                 client.log_identity(),
-                crate::base::log::user_data(&line)
+                log::user_data(&line)
             ));
             return server.close_client(id, false);
         }

@@ -1,31 +1,29 @@
 //! The state of a client connection: settings, subscriptions, buffers and blocking state. The socket itself belongs to
 //! the reactor. Used by all higher layers.
 
-pub mod address;
-pub mod blocking;
+pub(crate) mod address;
+pub(crate) mod blocking;
 pub(crate) mod closing;
 pub mod describe;
-pub mod fieldset;
+mod fieldset;
 mod identity;
 mod input;
 pub mod messages;
 pub(crate) mod output;
 pub(super) mod pause;
 mod queued;
-pub mod rare;
+mod rare;
 mod stalled;
 pub mod tracking;
 pub mod transaction;
 mod usage;
 pub mod wake;
-pub mod watch;
+pub(crate) mod watch;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::bits::bits;
-use crate::base::commit::{CommitEpoch, PropagationOffset};
-use crate::base::table::shrink_slots;
-use crate::base::time::MonoTime;
+use crate::base::{CommitEpoch, MonoTime, PropagationOffset, shrink_slots};
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
 use crate::pubsub::Subscriptions;
@@ -35,13 +33,17 @@ use crate::storage::Incoming;
 use super::overload::{Consumption, UserIndex};
 use super::table::CommandId;
 use super::workers::Prepared;
+pub use address::ip_of;
 use blocking::Blocked;
+pub use blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
+pub use fieldset::Fieldset;
 use fieldset::Fieldsets;
 pub use input::Partial;
 pub use queued::{Queued, QueuedRead};
 use rare::RareState;
 use tracking::TrackingOptions;
 pub use usage::ClientUsage;
+pub use watch::Watched;
 use watch::WatchedKey;
 
 /// An I/O thread reports that it has written a client's output only if the output exceeds this many bytes, so short

@@ -1,7 +1,6 @@
 //! Schedules the write of a client's new output, and enforces `client-output-buffer-limit`.
 
-use crate::base::log;
-use crate::base::time::Now;
+use crate::base::{Now, log};
 use crate::config::{Config, OutputBufferLimit};
 use crate::state::client::closing::{self, Holder, Shortage};
 use crate::state::memory::Memory;

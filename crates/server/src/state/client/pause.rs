@@ -1,6 +1,6 @@
 //! Paused requests: by CLIENT PAUSE, and during a shutdown or failover.
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 use crate::state::Server;
 

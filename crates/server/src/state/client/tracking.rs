@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::acl::User;
-use crate::base::commit::CommitEpoch;
+use crate::base::CommitEpoch;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::spec::{Categories, Flags};
 use crate::time_share;

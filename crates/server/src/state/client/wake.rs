@@ -1,7 +1,6 @@
 //! Unblocking clients: on timeout, by another client, or when the awaited event has happened.
 
-use crate::base::commit::PropagationOffset;
-use crate::base::host::Host;
+use crate::base::{Host, PropagationOffset};
 use crate::keyspace::Keyspace;
 use crate::persistence::aof::{Aof, AofState};
 use crate::replication::Replication;

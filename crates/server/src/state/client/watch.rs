@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::table::Table;
-use crate::keyspace::db::is_due;
-use crate::keyspace::{Db, DbIndex, OnDue};
+use crate::base::Table;
+use crate::keyspace::{Db, DbIndex, OnDue, is_due};
 use crate::storage::alloc::good_size;
 
 use super::ClientId;
@@ -32,7 +31,7 @@ impl Watched {
 }
 
 /// A key that a client watches.
-pub type WatchedKey = (DbIndex, Vec<u8>);
+pub(crate) type WatchedKey = (DbIndex, Vec<u8>);
 
 /// A client that watches a key.
 #[derive(Clone, Copy, Debug)]

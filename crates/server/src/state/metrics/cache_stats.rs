@@ -1,8 +1,7 @@
 //! The settings and the reply format of CACHE.STATS. The keyspace collects the figures.
 
 use crate::base::number::{parse_f64, parse_u64};
-use crate::config::Config;
-use crate::config::prefixes::split_prefixes;
+use crate::config::{Config, split_prefixes};
 use crate::keyspace::cache_stats::{Curve, Figure, Figures, Report};
 use crate::keyspace::{Keyspace, cache_stats};
 use crate::resp::Reply;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::table::Table;
+use crate::base::Table;
 use crate::storage::alloc::good_size;
 
 /// The kind of command log.

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use super::latency::Histogram;
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::spec::{CommandInfo, Flags, Group};
 use crate::state::{KeyPlace, Server};
 

@@ -6,12 +6,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::base::host::Host;
-use crate::base::pinned::PinnedDatabases;
 use crate::base::quote::quoted;
-use crate::base::rng::Rng;
-use crate::base::slot::Slot;
-use crate::base::time::{MonoTime, Now};
+use crate::base::{Host, MonoTime, Now, PinnedDatabases, Rng, Slot};
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::state::metrics::Metrics;
@@ -424,7 +420,7 @@ fn attribute_value(name: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::hash::HashSeed;
+    use crate::base::HashSeed;
 
     #[test]
     fn the_heaviest_keys_of_a_million_are_found() {

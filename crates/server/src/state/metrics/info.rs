@@ -3,13 +3,12 @@
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::base::account::Account;
-use crate::base::host::ProcessFacts;
 use crate::base::one_line::one_line;
-use crate::config::modules::BuiltInModule;
+use crate::base::{Account, ProcessFacts};
+use crate::config::BuiltInModule;
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
-use crate::persistence::state::{LoadingState, Purpose};
+use crate::persistence::{LoadingState, Purpose};
 use crate::pubsub::Kind;
 use crate::state::memory::Budget;
 use crate::state::metrics::history::History;
@@ -21,7 +20,9 @@ use super::field_text::fields;
 use super::process_sample::ProcessSample;
 use super::stats::{IoThreadStats, Stall};
 use super::{history, hotkeys, replication_info};
-use crate::config::modules::BUILT_IN_MODULES;
+use crate::base::build_commit;
+use crate::config::BUILT_IN_MODULES;
+use crate::keyspace::lru;
 use crate::state::certificates::Certificates;
 use crate::state::client::Client;
 use crate::state::{ClientFlags, ClientId, Server};
@@ -126,7 +127,7 @@ pub fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]])
                 write(server.metrics.history.insert(history), &mut text);
             }
             Writer::KeySizes => {
-                server.with_size_histograms(crate::keyspace::size_histograms::SizeHistograms::request);
+                server.with_size_histograms(crate::keyspace::SizeHistograms::request);
                 text.push_str(&server.metrics.size_histograms.1.text());
             }
             Writer::Hotkeys => {
@@ -182,7 +183,7 @@ fn write_server(server: &Server, out: &mut String) {
     fields! { out;
         "redis_version": server.redis_version();
         "russet_version": env!("CARGO_PKG_VERSION");
-        "russet_git_sha1": crate::base::build_info::build_commit();
+        "russet_git_sha1": build_commit();
         "server_name": "russet";
         "redis_git_sha1": "00000000";
         "redis_git_dirty": 0;
@@ -203,7 +204,7 @@ fn write_server(server: &Server, out: &mut String) {
         "uptime_in_days": uptime / 86_400;
         "hz": config.hz;
         "configured_hz": config.hz;
-        "lru_clock": crate::keyspace::lru::lru_clock(server.now.unix());
+        "lru_clock": lru::lru_clock(server.now.unix());
         "executable": identity.executable;
         "config_file": identity.config_file;
         "command_line_directives": server.config_origin.command_line_directives;
@@ -461,7 +462,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "lazyfree_pending_objects": server.keyspace.garbage.pending();
         "lazyfreed_objects": server.keyspace.garbage.freed();
         "process_memory_limit": server.memory.process_limit;
-        "allocator_size_classes": crate::storage::size_class::CLASSES_PER_DOUBLING;
+        "allocator_size_classes": crate::storage::CLASSES_PER_DOUBLING;
     }
     let compression = &server.keyspace.compression;
     let totals = &server.keyspace.compression.totals;

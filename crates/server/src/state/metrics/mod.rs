@@ -2,21 +2,24 @@
 //! them. Updated by `dispatch`, `service` and the reactor.
 
 pub mod cache_stats;
-pub mod commandlog;
+pub(crate) mod commandlog;
 pub mod field_text;
 pub mod history;
 pub mod hotkeys;
 pub mod info;
-pub mod latency;
+mod latency;
 pub(crate) mod process_sample;
 pub(super) mod replication_info;
-pub mod slot_stats;
-pub mod stats;
+pub(crate) mod slot_stats;
+pub(crate) mod stats;
 mod sync_replication_info;
 
-use crate::base::time::Now;
+pub use commandlog::LogKind;
+pub use latency::{EventSeries, Histogram, Spike};
+
+use crate::base::Now;
 use crate::config::Config;
-use crate::keyspace::size_histograms::SizeHistograms;
+use crate::keyspace::SizeHistograms;
 
 /// Statistics about commands and events, in addition to the plain counters in `stats`.
 pub struct Metrics {

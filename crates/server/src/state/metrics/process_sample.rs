@@ -1,8 +1,7 @@
 //! The readings of the kernel and the allocator for INFO. They cost twice as much as all its other fields, so a burst of
 //! requests shares them.
 
-use crate::base::host::ProcessFacts;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ProcessFacts};
 use crate::state::Server;
 use crate::storage::alloc::{self, AllocatorStats};
 

@@ -2,12 +2,11 @@
 
 use std::fmt::Write;
 
-use crate::base::commit::ReplOffset;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, ReplOffset};
 use crate::persistence::aof::AofState;
+use crate::replication::Absent;
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Stage;
-use crate::replication::retention::Absent;
 
 use super::field_text::fields;
 use crate::state::older_replicas::Lockout;

@@ -3,7 +3,7 @@
 //! The whole cost of a script or transaction is charged to the slot of its keys when it finishes. If it uses several
 //! slots, it is not charged to any.
 
-use crate::base::slot::{SLOTS, Slot};
+use crate::base::{SLOTS, Slot};
 use crate::cluster::Cluster;
 use crate::config;
 use crate::keyspace::DbIndex;

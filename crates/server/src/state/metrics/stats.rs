@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 
 /// The maximum number of distinct error codes that are counted separately. If it is exceeded, the counts are discarded
 /// and counting by code stops.

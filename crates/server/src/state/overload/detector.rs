@@ -1,8 +1,7 @@
 //! Decides from the queueing delay whether the server is overloaded. As in CoDel, only a standing queue counts: the
 //! backlog of a burst or of one slow command drains within the interval.
 
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, log};
 use crate::state::Stats;
 
 /// An episode begins when the delay has stayed above the target for this long.

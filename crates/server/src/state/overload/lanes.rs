@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::state::ClientIndex;
 
 /// An abandoned request adds this to `abandoned_score`, and a served request subtracts one.

@@ -5,7 +5,7 @@ mod detector;
 mod lanes;
 mod users;
 
-pub use detector::Detector;
+pub(crate) use detector::Detector;
 pub use lanes::{Arrival, Lane};
 pub use users::{Consumption, Ticket, UserIndex, Users};
 

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::lanes::{Arrival, Lane, Lanes};
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
+use crate::base::{MonoTime, Table};
 use crate::config::{UserLimit, UserLimits};
 use crate::state::{Client, ClientFlags, ClientId, ClientIndex};
 

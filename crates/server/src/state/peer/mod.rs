@@ -6,10 +6,10 @@
 pub mod frame;
 
 use super::Action;
-use crate::base::link::LinkId;
-use crate::cluster::node::Address;
+use crate::base::LinkId;
+use crate::cluster::Address;
 use crate::config::Config;
-use crate::resp::reply::write_command;
+use crate::resp::write_command;
 use frame::Scanner;
 
 /// The longest reply in a handshake.

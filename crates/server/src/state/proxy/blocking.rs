@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::frame::{elements, is_error, text};
-use crate::base::time::MonoTime;
-use crate::resp::reply::write_command;
+use crate::base::MonoTime;
+use crate::resp::write_command;
 
 /// A timeout longer than this either never expires in practice or is rejected by the master.
 const TIMEOUT_MS_MAX: f64 = 1e12;

@@ -7,8 +7,8 @@ use super::link::Identity;
 use super::part::Lane;
 use super::pool::Pool;
 use super::{View, frame};
-use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, Node, NodeKey};
+use crate::base::MonoTime;
+use crate::cluster::{MYSELF, Node, NodeKey};
 
 /// The minimum interval between polls, in microseconds. The interval grows with the number of masters.
 const PERIOD_US_MIN: u64 = 1_000_000;

@@ -4,7 +4,7 @@
 //! | slot: 14 | offset within the slot: 27 | fingerprint of the node's key order: 12 |
 //! ```
 
-use crate::base::slot::Slot;
+use crate::base::Slot;
 
 /// The number of bits below the slot in a cursor of the key table.
 pub const TABLE_OFFSET_BITS: u32 = 34;

@@ -6,7 +6,7 @@
 //! their unsent requests fails.
 
 use super::Proxy;
-use crate::base::time::MonoTime;
+use crate::base::MonoTime;
 use crate::state::{ClientFlags, Clients};
 
 /// The reply to each unsent request of an abandoned session.

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use super::link::Failure;
 use super::{Proxy, View, is_relayed};
-use crate::base::link::LinkEnd;
-use crate::cluster::node::MYSELF;
+use crate::base::LinkEnd;
+use crate::cluster::MYSELF;
 use crate::keyspace::DbIndex;
 use crate::persistence::rdb::functions;
 use crate::pubsub::Kind;

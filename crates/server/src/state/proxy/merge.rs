@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::frame::{elements, is_error, is_null, text};
+use crate::base::Rng;
 use crate::base::number::parse_i64;
-use crate::base::rng::Rng;
 use crate::keyspace::cache_stats::Report;
 use crate::resp::Reply;
 use crate::state::metrics::cache_stats;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::View;
-use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
-use crate::cluster::node::NodeKey;
+use crate::base::{MonoTime, Slot};
+use crate::cluster::NodeKey;
 
 /// For this many microseconds after a request times out, the requests that were queued behind it time out immediately.
 const QUEUED_US_MAX: u64 = 1_000_000;

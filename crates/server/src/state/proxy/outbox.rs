@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::chain::allocated;
 use super::link::Ticket;
-use crate::base::account::{Account, Charge, Ledger};
+use crate::base::{Account, Charge, Ledger};
 use crate::state::ClientId;
 
 pub(crate) struct Message {

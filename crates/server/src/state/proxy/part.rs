@@ -5,11 +5,10 @@ use std::rc::Rc;
 
 use super::blocking::Timeout;
 use super::chain::{CHUNK_BYTES, Chain, allocated};
-use crate::base::account::Charge;
 use crate::base::sha::sha1_hex;
-use crate::base::slot::Slot;
-use crate::cluster::node::{Node, NodeKey};
-use crate::resp::reply::write_command;
+use crate::base::{Charge, Slot};
+use crate::cluster::{Node, NodeKey};
+use crate::resp::write_command;
 use crate::scripting::Sha;
 use crate::state::context::BigArg;
 

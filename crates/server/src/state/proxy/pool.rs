@@ -7,11 +7,8 @@ use std::rc::Rc;
 use super::View;
 use super::link::{Identity, Link};
 use super::part::Lane;
-use crate::base::account::{Account, Ledger};
-use crate::base::link::{LinkId, LinkOwner};
-use crate::base::table::Table;
-use crate::base::time::MonoTime;
-use crate::cluster::node::{Address, MYSELF, NodeKey};
+use crate::base::{Account, Ledger, LinkId, LinkOwner, MonoTime, Table};
+use crate::cluster::{Address, MYSELF, NodeKey};
 use crate::state::{Action, peer};
 
 /// After `SHRINK_US` microseconds of idleness a link frees its buffers, and after `IDLE_US` it is closed.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::account::{Account, Charge, Ledger};
+use crate::base::{Account, Charge, Ledger};
 use crate::scripting::Sha;
 
 /// If the cache exceeds this many bytes, arbitrary scripts are evicted. EVALSHA may then fail for them with NOSCRIPT.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::time::MonoTime;
-use crate::cluster::node::{NodeKey, Nodes};
+use crate::base::MonoTime;
 use crate::cluster::wire::RunId;
+use crate::cluster::{NodeKey, Nodes};
 
 /// With more users in `Failures::closed`, a closed link counts against all of them.
 const USERS_MAX: usize = 1024;
@@ -119,8 +119,8 @@ impl Failures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::rng::Rng;
-    use crate::cluster::node::{Node, NodeFlags, NodeId};
+    use crate::base::Rng;
+    use crate::cluster::{Node, NodeFlags, NodeId};
 
     #[test]
     fn the_failures_of_a_forgotten_node_are_dropped() {

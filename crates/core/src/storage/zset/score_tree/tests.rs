@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::base::rng::Rng;
+use crate::base::Rng;
 
 type Model = BTreeSet<(i64, Vec<u8>)>;
 

@@ -4,15 +4,11 @@ use std::io::{self, IoSlice};
 
 use smallvec::SmallVec;
 
-use crate::base::commit::ReplOffset;
-use crate::base::log;
-use crate::replication::Replication;
-use crate::replication::compression::Traffic;
-use crate::replication::compression::sender::send_frames;
-use crate::replication::compression::snapshot::{SnapshotCompressor, mark_frame};
+use crate::base::{ReplOffset, log};
+use crate::replication::compression::{SnapshotCompressor, Traffic, mark_frame, send_frames};
 use crate::replication::log::Log;
 use crate::replication::replicas::{Replica, SnapshotTransfer, Stage};
-use crate::replication::spool::Sharing;
+use crate::replication::{Replication, Sharing};
 use crate::resp::Output;
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 use crate::state::{Client, ClientFlags, ClientIndex, Clients};

@@ -6,28 +6,24 @@
 use std::io;
 use std::path::Path;
 
-use crate::base::commit::ReplOffset;
 use crate::base::disk::reason;
-use crate::base::host::Host;
 use crate::base::job::Urgency;
-use crate::base::log;
+use crate::base::{Host, ReplOffset, log};
 use crate::config::{Config, RdbDialect};
 use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode::{Compression, Form};
-use crate::persistence::rdb::writer::{ByteSink, RdbOptions, RdbWriter};
-use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
-use crate::persistence::state::Purpose;
-use crate::replication::Replication;
-use crate::replication::compression::snapshot::SnapshotCompressor;
+use crate::persistence::rdb::{ByteSink, RdbOptions, RdbWriter};
+use crate::persistence::{PieceSink, Purpose, SnapshotEnd};
+use crate::replication::compression::SnapshotCompressor;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
-use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
+use crate::replication::{Delivery, Replication, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::service::replication::lost_data::BEGAN_EMPTY;
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext, dual_channel, older_replicas};
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
 use crate::service::{PersistenceContext, aof, snapshot, workers};
 use crate::state::{ClientId, Server};
-use crate::storage::module::Fidelity;
+use crate::storage::Fidelity;
 
 use super::{SECOND_US, disk_queue, wake, wake_replicas};
 

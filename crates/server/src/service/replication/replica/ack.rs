@@ -1,12 +1,10 @@
 //! A replica's acknowledgements, and the separate link that can carry them.
 
-use crate::base::commit::ReplOffset;
-use crate::base::link::{LinkId, LinkOwner};
+use crate::base::{LinkId, LinkOwner, ReplOffset};
 use crate::persistence::aof::AofState;
-use crate::replication::Replication;
-use crate::replication::ack_link::AckLink;
 use crate::replication::master_link::write_request;
 use crate::replication::sync_replication::wire::Ack;
+use crate::replication::{AckLink, Replication};
 use crate::service::replication::ReplicationContext;
 use crate::state::{Action, ClientId};
 

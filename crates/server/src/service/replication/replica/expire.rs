@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use crate::base::time::UnixMillis;
+use crate::base::UnixMillis;
 use crate::dispatch::deliver;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;

@@ -1,8 +1,7 @@
 //! The greeting that a replica sends to its master in the handshake.
 
-use crate::replication::Replication;
-use crate::replication::failover::Failover;
 use crate::replication::master_link::{ClusterGreeting, Greeting};
+use crate::replication::{Failover, Replication};
 use crate::service::replication::{ReplicationContext, lost_data};
 use crate::service::sync_replication;
 use crate::state::VALKEY_VERSION;

@@ -1,7 +1,7 @@
 //! Holds back the master's stream near the process's limit, while defragmentation, lazy freeing or a snapshot is behind.
 //! The unapplied commands are not acknowledged, so the master keeps the rest of its stream.
 
-use crate::base::account::Account;
+use crate::base::Account;
 use crate::spec::Properties;
 use crate::state::replication_state::StreamHold;
 use crate::state::{ClientIndex, Server};

@@ -4,14 +4,12 @@
 //! dual-channel sync transfers its snapshot on that link, `Master::early` holds the stream's link and buffers the
 //! stream. `Master::ack_link` carries acknowledgements, heartbeats and access hints.
 
-use crate::base::link::{LinkEnd, LinkId};
-use crate::base::log;
+use crate::base::{LinkEnd, LinkId, log};
 use crate::config::{Config, OutputBufferLimits};
 use crate::keyspace::DbIndex;
-use crate::persistence::rdb::load::LoadReport;
-use crate::replication::Replication;
-use crate::replication::incoming::Incoming;
+use crate::persistence::rdb::LoadReport;
 use crate::replication::master_link::{self, Greeting, Master, Phase, Step};
+use crate::replication::{Incoming, Replication};
 use crate::service::replication::{
     ReplicationContext, access_hints, failover, full_sync, lost_data, master, safety_copy,
 };

@@ -3,7 +3,7 @@
 use crate::base::log;
 use crate::dispatch::redirect::Refusal;
 use crate::keyspace::{DbIndex, Keyspace};
-use crate::persistence::rdb::load::LoadReport;
+use crate::persistence::rdb::LoadReport;
 use crate::replication::log::Log;
 use crate::replication::master_link::{Master, parse_offset};
 use crate::service::replication::{ReplicationContext, full_sync, master, stale_master};

@@ -5,16 +5,13 @@
 
 use smallvec::SmallVec;
 
-use crate::base::commit::ReplOffset;
-use crate::base::link::LinkEnd;
-use crate::base::log;
-use crate::dispatch::{deliver, gates, statistics};
+use crate::base::{LinkEnd, ReplOffset, log};
+use crate::dispatch::{call, deliver, find_command, gates, redirect, statistics};
 use crate::keyspace::OnDue;
-use crate::replication::features::Feature;
 use crate::replication::log::Log;
 use crate::replication::master_link::Master;
-use crate::replication::stream::Stream;
 use crate::replication::sync_replication::wire::LINK_REQUEST;
+use crate::replication::{Feature, Stream};
 use crate::resp::CommandError;
 use crate::service::propagation_error::{self, Origin};
 use crate::service::replay::replay;
@@ -289,9 +286,9 @@ fn execute_slice(
         }
         if !server.monitors.is_empty()
             && !argv.is_empty()
-            && let Ok(id) = crate::dispatch::find_command(server, &argv)
+            && let Ok(id) = find_command(server, &argv)
         {
-            crate::dispatch::call::show_to_monitors(server, index, id, &argv);
+            call::show_to_monitors(server, index, id, &argv);
         }
         slice.end_position = end_position;
         slice.command_count += 1;
@@ -305,7 +302,7 @@ fn execute_slice(
 
 /// Counts a command that `execute_slice` handles itself in the statistics.
 fn count_control_command(server: &mut Server, index: ClientIndex, argv: &[&[u8]], duration_us: u64) {
-    let Ok(id) = crate::dispatch::find_command(server, argv) else { return };
+    let Ok(id) = find_command(server, argv) else { return };
     let has_failed = false;
     statistics::count_replicated(server, index, id, argv, duration_us, has_failed);
 }
@@ -391,7 +388,7 @@ pub(super) fn has_commands(master: &Master) -> bool {
 
 /// Executes one command of the master. Counts it in the statistics, and propagates it to the AOF.
 fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<(), CommandError> {
-    let id = crate::dispatch::find_command(server, argv)?;
+    let id = find_command(server, argv)?;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
     client.last_command = Some(id);
     let db = client.db;
@@ -410,7 +407,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
         deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
     }
     if slot_stats::is_on(server) {
-        let pinned = crate::dispatch::redirect::pinned_slot(&server.keyspace, &server.clients, index);
+        let pinned = redirect::pinned_slot(&server.keyspace, &server.clients, index);
         slot_stats::note_command(server.cluster.as_deref(), pinned, &mut server.metrics, &server.commands, id, argv);
         let cpu_us = duration_us.max(1);
         let bytes_in = slot_stats::request_bytes(argv) as u64;

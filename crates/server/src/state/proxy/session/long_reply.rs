@@ -2,9 +2,8 @@
 //! complete; from then on the request cannot be retried.
 
 use super::{COPIED_BYTES_MAX, Session, WINDOW_BYTES_MAX};
-use crate::base::account::Account;
-use crate::base::rng::Rng;
-use crate::keyspace::retention::Retention;
+use crate::base::{Account, Rng};
+use crate::keyspace::Retention;
 use crate::resp::{Output, Reply};
 use crate::state::proxy::chain::Chain;
 use crate::state::proxy::frame::{self, Scanner};
