@@ -24,6 +24,15 @@ fn p521_keys_and_sha512_signatures_authenticate_clients_and_replicas() {
 }
 
 #[test]
+fn the_log_names_an_rsa_key_that_is_one_bit_short() {
+    let authority = issue("rsa:2047", "rsa:2047");
+    let [certificate, key, ca] = ["server.crt", "server.key", "root.crt"].map(|file| authority.path(file));
+    let log = refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);
+    assert!(log.contains("cannot verify any peer: an RSA key of 2047 bits is not supported"), "{log}");
+    assert!(log.contains("server.crt: an RSA key of 2047 bits is not supported"), "{log}");
+}
+
+#[test]
 fn a_key_that_cannot_sign_is_refused_at_the_start() {
     // The private exponent of this key is larger than its modulus.
     let key = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/keys/rsa-unreduced-exponent.pem");

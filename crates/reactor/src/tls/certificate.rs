@@ -1,9 +1,9 @@
 //! Reads the fields of an X.509 certificate that rustls does not expose: names, serial number, validity and public
 //! key. The `x509-cert` and `der` crates decode them. A malformed field never grants any permission.
 
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UtcTime};
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UintRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
-use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, SECP_256_R_1, SECP_384_R_1, SECP_521_R_1};
+use der::oid::db::rfc5912::{ID_EC_PUBLIC_KEY, RSA_ENCRYPTION, SECP_256_R_1, SECP_384_R_1, SECP_521_R_1};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::{Decode, Encode, Sequence, Tag, Tagged};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
@@ -15,7 +15,9 @@ use x509_cert::name::Name;
 /// The ASN.1 string types whose encoded bytes are the text itself.
 const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 
-/// The names of the curves and keys that no build supports, by their object identifiers.
+const RSA_BITS_MIN: usize = 2048;
+
+/// The names of the curves and keys that are not supported, by their object identifiers.
 const UNSUPPORTED_CURVES: [(&str, &str); 7] = [
     ("1.2.840.10045.3.1.1", "P-192 (prime192v1)"),
     ("1.3.132.0.33", "P-224 (secp224r1)"),
@@ -26,9 +28,14 @@ const UNSUPPORTED_CURVES: [(&str, &str); 7] = [
     ("1.3.101.113", "Ed448"),
 ];
 
-/// If the certificate's key is on an unsupported curve, a message that names the curve and the remedy.
-pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
+/// If the certificate's key is too short or on an unsupported curve, a message that names the cause and the remedy.
+pub(super) fn unsupported_key(certificate: &[u8]) -> Option<String> {
     let key: PublicKey<'_> = parse(certificate)?.public_key.decode_as().ok()?;
+    if key.algorithm.id == RSA_ENCRYPTION {
+        let bits = rsa_bits(key.bits)?;
+        return (bits < RSA_BITS_MIN)
+            .then(|| format!("an RSA key of {bits} bits is not supported; use 2048 to 8192 bits"));
+    }
     let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
     // An ECDSA key names its curve in the parameters. For EdDSA, the algorithm itself is the curve.
     let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
@@ -40,6 +47,13 @@ pub(super) fn unsupported_curve(certificate: &[u8]) -> Option<String> {
         None => return None,
     };
     Some(format!("the curve {name} is not supported; use P-256, P-384, Ed25519 or RSA"))
+}
+
+/// The length of the modulus. Some generators produce 2,047 bits when they are asked for 2,048.
+fn rsa_bits(key: AnyRef<'_>) -> Option<usize> {
+    let key: BitStringRef<'_> = key.decode_as().ok()?;
+    let bytes = RsaKey::from_der(key.as_bytes()?).ok()?.modulus.as_bytes();
+    Some(8 * bytes.len() - bytes.first()?.leading_zeros() as usize)
 }
 
 /// The first common name of the subject.
@@ -139,6 +153,12 @@ pub(super) struct TbsCertificate<'a> {
 struct PublicKey<'a> {
     algorithm: Algorithm<'a>,
     bits: AnyRef<'a>,
+}
+
+#[derive(Sequence)]
+struct RsaKey<'a> {
+    modulus: UintRef<'a>,
+    exponent: UintRef<'a>,
 }
 
 #[derive(Sequence)]

@@ -424,7 +424,7 @@ impl<'a> IdentityFiles<'a> {
         let path = self.certificate.display();
         let failed = |why: String| format!("Failed to load certificate: {path}: {why}");
         let chain = pem_file::certificates(&path).map_err(failed)?;
-        if let Some(why) = chain.first().and_then(|leaf| certificate::unsupported_curve(leaf)) {
+        if let Some(why) = chain.first().and_then(|leaf| certificate::unsupported_key(leaf)) {
             return Err(failed(why));
         }
         Ok(chain)

@@ -128,8 +128,8 @@ impl<'a> Search<'a> {
                 continue;
             }
             // The signature was not verified. The remaining checks only select the reason to report.
-            if let Some(remedy) = super::certificate::unsupported_curve(&issuer.der) {
-                return Err(Refusal::new(issuer, depth + 1, Rule::UnsupportedCurve(remedy)));
+            if let Some(remedy) = super::certificate::unsupported_key(&issuer.der) {
+                return Err(Refusal::new(issuer, depth + 1, Rule::UnsupportedKey(remedy)));
             }
             let is_supported = self.algorithms.iter().any(|algorithm| certificate.uses_algorithm(*algorithm));
             let rule = if is_supported { Rule::BadSignature } else { Rule::UnsupportedSignature };

@@ -22,7 +22,7 @@ pub(super) enum Rule {
     UnknownIssuer(String),
     BadSignature,
     UnsupportedSignature,
-    UnsupportedCurve(String),
+    UnsupportedKey(String),
     UnusableExtension(String),
     NotYetValid { now: UnixTime, not_before: u64 },
     Expired { now: UnixTime, not_after: u64 },
@@ -105,7 +105,7 @@ impl fmt::Display for Rule {
                 f,
                 "its signature algorithm is not supported; use SHA-256 or SHA-384, and for PSS rsa_pss_saltlen:digest"
             ),
-            Rule::UnsupportedCurve(remedy) => write!(f, "{remedy}"),
+            Rule::UnsupportedKey(remedy) => write!(f, "{remedy}"),
             Rule::UnusableExtension(id) => write!(f, "its extension {id} is malformed, repeated or not supported"),
             Rule::NotYetValid { .. } => write!(f, "it is not yet valid"),
             Rule::Expired { .. } => write!(f, "it has expired"),

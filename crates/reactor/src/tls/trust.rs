@@ -121,7 +121,7 @@ impl Trusted {
         // This temporary store only lets rustls validate the encoding and extract the subject.
         let mut store = RootCertStore::empty();
         store.add(der.clone())?;
-        if let Some(why) = certificate::unsupported_curve(der) {
+        if let Some(why) = certificate::unsupported_key(der) {
             log::warning(&format!("A certificate in {path} cannot verify any peer: {why}"));
         }
         let Some(certificate) = ChainCertificate::parse(der) else {

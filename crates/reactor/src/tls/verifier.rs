@@ -68,8 +68,8 @@ impl Verifier {
         let leaf = ChainCertificate::parse(leaf).ok_or_else(Refusal::malformed_leaf)?;
         let leaf_depth = 0;
         let refuse = |rule| Refusal::new(&leaf, leaf_depth, rule);
-        if let Some(remedy) = certificate::unsupported_curve(&leaf.der) {
-            return Err(refuse(Rule::UnsupportedCurve(remedy)));
+        if let Some(remedy) = certificate::unsupported_key(&leaf.der) {
+            return Err(refuse(Rule::UnsupportedKey(remedy)));
         }
         let name_match = self.match_name(&leaf.der, names);
         // The name constraints of the CAs also apply to the name that matched.
