@@ -452,7 +452,7 @@ fn the_charts_switches_for_meshes_shrinking_and_spreading_take_effect() {
 }
 
 #[test]
-fn the_chart_widens_the_failback_window_without_an_option_that_older_images_refuse() {
+fn the_chart_widens_the_failback_window_through_the_environment() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
     }
