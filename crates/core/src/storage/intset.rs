@@ -218,7 +218,12 @@ mod tests {
                 match rng.below(5) {
                     0..=2 => assert_eq!(insert(&mut set, value), model.insert(value)),
                     3 => assert_eq!(remove(&mut set, value), model.remove(&value)),
-                    _ => {}
+                    _ => {
+                        let index = rng.below(model.len().max(1) as u64) as usize;
+                        if let Some(&member) = model.iter().nth(index) {
+                            assert!(model.remove(&member) && remove(&mut set, member));
+                        }
+                    }
                 }
                 check_invariants(&set);
                 assert!(iter(&set).eq(model.iter().copied()));

@@ -110,8 +110,9 @@ mod tests {
         let hash = table.hash(b"a");
         table.insert(hash, b"a", NewValue::Bytes(Encoding::Packed, b"xyz"), Type::Hash, Some(5), 77);
         let entry = table.remove(hash, b"a").unwrap().with_key(b"other");
-        let entry = entry.read();
-        assert_eq!(entry.key(), b"other");
+        let hash = table.hash(b"other");
+        table.insert_owned(hash, entry);
+        let entry = table.get(hash, b"other").unwrap();
         assert!(matches!(entry.value(), Value::Bytes(b"xyz")));
         assert_eq!((entry.expire_at(), entry.lru(), entry.value_type()), (Some(5), 77, Type::Hash));
         let prefix = prefix_of_hash(table.hash(b"other"));

@@ -227,8 +227,6 @@ pub struct Iter<'a> {
     at: usize,
 }
 
-impl Iter<'_> {}
-
 impl<'a> Iterator for Iter<'a> {
     type Item = Item<'a>;
 
