@@ -26,6 +26,12 @@ fn the_forms_of_a_saved_recording_are_accepted() {
 }
 
 #[test]
+fn zero_bytes_after_a_crash_are_not_taken_for_utf_16() {
+    let text = Site::new(&format!("{}1\0\0\0", recording("a INCR key"))).text("", 0);
+    assert!(text.contains("Line 3 was cut off"), "{text}");
+}
+
+#[test]
 fn any_other_line_is_an_error_that_does_not_quote_it() {
     let site = Site::new(&format!("{}SET secret 1\n", recording("a PING")));
     let text = site.text("", 2);

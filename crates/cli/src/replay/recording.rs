@@ -91,8 +91,12 @@ impl Recording {
                 self.text.truncate(head_length(&self.text));
             }
             // Concatenated recordings have byte-order marks on later lines too.
-            let text = without_mark(&self.text)
-                .map_err(|cause| format!("{}, line {}: {cause}", self.name.display(), self.line_number))?;
+            let text = match without_mark(&self.text) {
+                Ok(text) => text,
+                // A crash can leave zero bytes at the end of a recording.
+                Err(_) if !is_terminated && self.line_number > 1 => &self.text[..],
+                Err(cause) => bail!("{}, line {}: {cause}", self.name.display(), self.line_number),
+            };
             match parse_line(text) {
                 Ok(Some(line)) => return Ok(Some(Entry { line_number: self.line_number, line, is_too_long })),
                 Ok(None) => {}

@@ -95,14 +95,14 @@ fn is_library(text: &[u8]) -> bool {
     first_line.starts_with(b"#!") && first_line.split(u8::is_ascii_whitespace).any(is_name)
 }
 
-/// The texts that an application may have sent for a file: its bytes, and its decoded text with either line ending. The
-/// text keeps its final newlines, or has none, or has one. Some of the forms are equal.
+/// The texts that an application may have sent for a file: its bytes, and its decoded text, unchanged or with either
+/// line ending. The text keeps its final newlines, or has none, or has one. Some of the forms are equal.
 fn forms(content: &[u8]) -> Vec<Vec<u8>> {
     let text = decode(content);
     let lines: Vec<&[u8]> =
         text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect();
     let line_count = lines.iter().rposition(|line| !line.is_empty()).map_or(0, |last| last + 1);
-    let mut forms = vec![content.to_vec()];
+    let mut forms = vec![content.to_vec(), text.to_vec()];
     for newline in [&b"\n"[..], b"\r\n"] {
         let unterminated = lines[..line_count].join(newline);
         forms.push(lines.join(newline));
@@ -126,6 +126,7 @@ mod tests {
             for content in [saved.as_bytes().to_vec(), marked.into_bytes(), little_endian, big_endian] {
                 let forms = forms(&content);
                 assert!(forms.contains(&content));
+                assert!(forms.contains(&saved.as_bytes().to_vec()), "{saved:?} from {content:?}");
                 for text in sent {
                     assert!(forms.contains(&text.as_bytes().to_vec()), "{text:?} from {content:?}");
                 }
