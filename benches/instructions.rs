@@ -387,7 +387,7 @@ fn turn(node: &mut Node, index: ClientIndex, bytes: &[u8]) {
 fn end_turn(node: &mut Node, index: ClientIndex) {
     node.end_turn(&mut |_| {});
     if node.server.replication.is_active {
-        node.write_append_only_file();
+        node.write_append_only_file(&mut |_| {});
     }
     node.server.pending_writes.clear();
     let client = node.server.clients.at(index).expect("the client is still there");

@@ -1037,7 +1037,7 @@ fn a_pipeline_resumes_immediately_after_its_wait_for_the_disk() {
         node.node.begin_turn(node.now());
         node.node.resume_input();
         node.node.end_turn(&mut |_| {});
-        node.node.write_append_only_file();
+        node.node.write_append_only_file(&mut |_| {});
         let written = std::mem::take(&mut node.node.server.pending_writes);
         assert!(!written.is_empty(), "{request} is answered");
         assert_eq!(node.node.sleep_us(node.now().mono), 0, "what follows {request} is slept over");

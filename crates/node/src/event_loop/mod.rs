@@ -416,13 +416,9 @@ impl Node {
         }
     }
 
-    /// Writes the turn's commands to the append-only file. Replies are sent after that.
-    pub fn write_append_only_file(&mut self) {
-        self.propagate_timed(&mut |_| {});
-    }
-
-    /// Like `write_append_only_file`, and reports phases as `end_turn` does.
-    fn propagate_timed(&mut self, ended: &mut impl FnMut(&'static str)) {
+    /// Writes the turn's commands to the append-only file. Replies are sent after that. Reports phases as `end_turn`
+    /// does.
+    pub fn write_append_only_file(&mut self, ended: &mut impl FnMut(&'static str)) {
         if !self.is_script_parked() && !self.server.shutdown.is_over {
             commit::write_turn(&mut self.server);
             if self.server.persistence.aof.writer.is_some() {

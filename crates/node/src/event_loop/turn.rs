@@ -73,7 +73,7 @@ impl Turn {
                     ended("large-reply");
                 }
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
-                node.propagate_timed(ended);
+                node.write_append_only_file(ended);
                 if node.server.proxy.is_active() {
                     node.server.proxy.flush(node.server.now.mono, &mut node.server.actions);
                 }

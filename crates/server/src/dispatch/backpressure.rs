@@ -1,6 +1,6 @@
 //! Backpressure: a client that does not read its replies is paused, and writers are delayed while they lack
 //! room, or while a backlog is at its budget. Deliberately absent: when writers wait (`service::memory`), and the search
-//! for a write among a paused client's requests (`node::lookahead`).
+//! for a write among a paused client's requests (`event_loop::lookahead`).
 
 use crate::base::Account;
 use crate::keyspace::DbIndex;

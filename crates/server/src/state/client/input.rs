@@ -1,4 +1,4 @@
-//! The input of a client that is read but not executed yet. Deliberately absent: its execution (`node::input`).
+//! The input of a client that is read but not executed yet. Deliberately absent: its execution (`event_loop::input`).
 
 use std::collections::VecDeque;
 

@@ -6,7 +6,7 @@ use super::stalled::ReadProgress;
 /// Reached through `Client::rare` and `Client::rare_mut`.
 #[derive(Debug, Default)]
 pub struct RareState {
-    /// The position up to which the input of a paused client holds only read commands (`node::lookahead`).
+    /// The position up to which the input of a paused client holds only read commands (`event_loop::lookahead`).
     pub reads_end: u64,
     /// Set while the client has unsent output and the server watches for stalled clients.
     pub(crate) read_progress: Option<ReadProgress>,

@@ -1,5 +1,5 @@
 //! The state of overload control: the queueing delay, and each user's queue and limits. Deliberately absent: the
-//! execution of queued requests (`node::scheduler`). docs/internals/overload.md explains the design.
+//! execution of queued requests (`event_loop::scheduler`). docs/internals/overload.md explains the design.
 
 mod detector;
 mod lanes;
