@@ -341,7 +341,7 @@ fn each_family_of_commands_has_its_tests() {
         let Some(family) = name.strip_prefix("src/commands/").and_then(|rest| rest.split(['/', '.']).next()) else {
             continue;
         };
-        if family == "mod" || !text.contains("pub const COMMANDS") {
+        if family == "mod" || !text.contains("const COMMANDS") {
             continue;
         }
         let tests = root.join("tests/it/commands");
