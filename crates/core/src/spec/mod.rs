@@ -167,7 +167,7 @@ pub struct CommandInfo {
     pub name: &'static str,
     /// Number of arguments.
     pub arity: Arity,
-    /// The Redis version that introduced the command, or the Valkey version for a Valkey-only command.
+    /// The version that introduced the command: that of Redis, otherwise of Valkey, otherwise of Russet.
     pub since: &'static str,
     /// The command's group in COMMAND DOCS.
     pub group: Group,
