@@ -28,7 +28,7 @@ struct ClockState {
 
 /// After this many microseconds without a reading, the system's clock is read again.
 pub(super) const COUNTED_US_MAX: u64 = 100_000;
-/// A value of `ClockState::cycles` that the counter never reaches, so that `mono_us` reads the system's clock each time.
+/// A value of `ClockState::cycles` that the counter never reaches, so that `mono_us` always reads the system clock.
 const NOT_COUNTING: u64 = 1 << 63;
 
 impl Default for Clock {
