@@ -417,6 +417,8 @@ fn a_critical_process_refuses_exactly_the_requests_that_add_memory() {
         ("XREADGROUP GROUP group consumer NOACK STREAMS key >", false),
         ("XCLAIM key group consumer 0 1-1 FORCE", true),
         ("XCLAIM key group force 0 1-1", false),
+        ("XNACK key group FAIL IDS 1 1-1 FORCE", true),
+        ("XNACK key force FAIL IDS 1 1-1", false),
         ("VSETATTR key element {}", true),
         ("VSETATTR key element \"\"", false),
         ("JSON.DEL key", false),

@@ -63,6 +63,7 @@ pub(super) const XNACK: Command = Command {
         complexity: "O(N log M) where N is the number of IDs and M the number of pending entries",
         summary: "Releases pending entries to their consumer group for redelivery.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, _| Growth::Value.only_if(NackOptions::parse(argv).is_ok_and(|options| options.force))),
         categories: Categories::STREAM,
         keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::UPDATE))],
         arguments: &[
