@@ -39,6 +39,7 @@ mod pipelines;
 mod propagation;
 mod proxy;
 mod remote;
+mod renamed_commands;
 mod resp;
 mod revocation;
 mod room;

@@ -133,6 +133,7 @@ fn check_config_finds_what_would_stop_a_server_and_writes_nothing() {
         ("aclfile missing.acl", "", 1, "missing.acl"),
         ("tls-port 1", "", 1, "tls-cert-file"),
         ("rename-command nosuch x", "", 1, "No such command"),
+        ("rename-command del xdel", "", 1, "already in use"),
         ("dir missing", "", 1, "not a directory"),
         ("dir missing\ndir /", "", 1, "not a directory"),
         ("dir \"\"", "", 1, "not a directory"),

@@ -144,12 +144,14 @@ fn sentinel_lines(loaded: &Loaded) -> Vec<Vec<Vec<u8>>> {
 
 fn rename_commands(node: &mut Node, lines: &[Entry]) -> Result<(), StartError> {
     for entry in lines {
-        let renamed = match entry.words.as_slice() {
-            [_, name, to] => node.server.commands.rename(name, to),
-            _ => false,
+        let commands = &mut node.server.commands;
+        let refuse = |cause: &str| Err(entry.error(cause).report(PRODUCT).into());
+        let (name, to) = match entry.words.as_slice() {
+            [_, name, to] if commands.lookup(name).is_some() => (name, to),
+            _ => return refuse("No such command in rename-command"),
         };
-        if !renamed {
-            return Err(entry.error("No such command in rename-command").report(PRODUCT).into());
+        if !commands.rename(name, to) {
+            return refuse("The new name in rename-command is already in use");
         }
     }
     Ok(())

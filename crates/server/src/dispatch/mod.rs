@@ -202,7 +202,28 @@ fn wrong_arity(entry: &CommandEntry) -> CommandError {
 
 #[inline(never)]
 pub(crate) fn lookup_command(table: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let Some(mut id) = table.lookup(argv[0]) else { return Err(unknown_command(table, argv)) };
+    let Some(id) = table.lookup(argv[0]) else { return Err(unknown_command(table, argv)) };
+    lookup_subcommand(table, id, argv)
+}
+
+/// Like `lookup_command`, for a command from a master or an AOF. A server writes the commands that it generates, such as
+/// the DEL of an expired key, under their original names, whatever `rename-command` says.
+pub(crate) fn lookup_propagated(table: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
+    let found = table.lookup(argv[0]).or_else(|| table.lookup_renamed(argv[0]));
+    let Some(id) = found else { return Err(unknown_command(table, argv)) };
+    lookup_subcommand(table, id, argv)
+}
+
+/// Like `find_command`, for a command from a master.
+pub(crate) fn find_propagated(server: &Server, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
+    let id = lookup_propagated(&server.commands, argv)?;
+    check_arity(server, id, argv)?;
+    Ok(id)
+}
+
+/// The subcommand of `id` that the request names, or `id` itself if there is none.
+#[inline]
+fn lookup_subcommand(table: &CommandTable, mut id: CommandId, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
     if !table.entry(id).subcommands.is_empty()
         && let Some(sub) = argv.get(1)
     {

@@ -27,7 +27,7 @@ use super::replication::lost_data::BEGAN_EMPTY;
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
 use super::{aof, lineage};
-use crate::dispatch::{check_arity, deliver, lookup_command, script_libraries};
+use crate::dispatch::{check_arity, deliver, lookup_propagated, script_libraries};
 
 pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
 
@@ -292,7 +292,7 @@ fn repeat(
         let name = argv.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
         LoadError::Aof(format!("Unknown command '{name}' reading the append only file {file}"))
     };
-    let id = lookup_command(&server.commands, argv).map_err(|_| unknown())?;
+    let id = lookup_propagated(&server.commands, argv).map_err(|_| unknown())?;
     let result = check_arity(server, id, argv).and_then(|()| replay(server, index, id, argv, bigs));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();

@@ -89,6 +89,7 @@ impl CommandEntry {
 }
 
 /// All commands of a server.
+#[derive(Default)]
 pub struct CommandTable {
     entries: Vec<CommandEntry>,
     /// An open-addressing hash table keyed by the lower-case name. `u16::MAX` marks an empty slot.
@@ -96,6 +97,8 @@ pub struct CommandTable {
     names: Vec<(Vec<u8>, CommandId)>,
     /// The `name_key` of each name.
     keys: Vec<u64>,
+    /// The commands that have another name than their original one.
+    renamed: Vec<CommandId>,
 }
 
 /// `name_key` is unique for names of up to this length, which therefore need no comparison of their bytes.
@@ -132,7 +135,7 @@ impl CommandTable {
 
     /// Builds a table of these commands, omitting the subcommand whose full name is `absent`.
     pub fn without(absent: &str, commands: impl Iterator<Item = &'static Command>) -> CommandTable {
-        let mut table = CommandTable { entries: Vec::new(), slots: Vec::new(), names: Vec::new(), keys: Vec::new() };
+        let mut table = CommandTable::default();
         for command in commands {
             let id = table.add(command.info.name.to_owned(), command, None);
             table.names.push((command.info.name.as_bytes().to_vec(), id));
@@ -198,6 +201,11 @@ impl CommandTable {
         }
     }
 
+    /// Looks up a renamed command by its original name, ignoring case.
+    pub(crate) fn lookup_renamed(&self, name: &[u8]) -> Option<CommandId> {
+        self.renamed.iter().copied().find(|&id| name.eq_ignore_ascii_case(self.entry(id).full_name.as_bytes()))
+    }
+
     /// Looks up a subcommand of a container command, ignoring case.
     pub fn lookup_sub(&self, id: CommandId, name: &[u8]) -> Option<CommandId> {
         self.entry(id).subcommands.get(&name.to_ascii_lowercase()).copied()
@@ -247,6 +255,7 @@ impl CommandTable {
         let (_, id) = self.names.remove(at);
         if !to.is_empty() {
             self.names.push((to.to_ascii_lowercase(), id));
+            self.renamed.push(id);
         }
         self.index();
         true

@@ -48,7 +48,7 @@ use crate::time_share;
 
 use super::reclaim::reclaim_if_unclaimed;
 use super::{export_redis, has_keys, import, import_redis, leftovers, tasks};
-use crate::dispatch::lookup_command;
+use crate::dispatch::lookup_propagated;
 use crate::state::apply::follow_consumers;
 use crate::state::{peer, slot_transfer};
 
@@ -497,7 +497,7 @@ pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, command
 
 /// The slot of a write command's first key. None if the command is unknown, is not a write, or has no key.
 pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: DbIndex, argv: &[&[u8]]) -> Option<Slot> {
-    let entry = commands.entry(lookup_command(commands, argv).ok()?);
+    let entry = commands.entry(lookup_propagated(commands, argv).ok()?);
     if !entry.info().flags.has(Flags::WRITE) {
         return None;
     }

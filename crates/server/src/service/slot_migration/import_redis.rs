@@ -13,7 +13,7 @@
 
 use crate::base::{LinkEnd, Slot};
 use crate::cluster::{Cluster, NodeId, NodeKey, SlotSet};
-use crate::dispatch::find_command;
+use crate::dispatch::find_propagated;
 use crate::replication::master_link::write_request;
 use crate::service::slot_migration::MigrationContext;
 use crate::state::slot_migration::{Fetch, FetchLink, SlotMigrations};
@@ -298,7 +298,7 @@ fn apply(server: &mut Server, number: u64) {
         if argv.is_empty() {
             continue;
         }
-        match find_command(server, &argv) {
+        match find_propagated(server, &argv) {
             // Executing the command may finish or abort the import.
             Ok(id) => import::take(server, index, id, &argv),
             Err(error) => abort(

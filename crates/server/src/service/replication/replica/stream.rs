@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use crate::base::{LinkEnd, ReplOffset, log};
-use crate::dispatch::{call, deliver, find_command, gates, redirect, statistics};
+use crate::dispatch::{call, deliver, find_propagated, gates, redirect, statistics};
 use crate::keyspace::OnDue;
 use crate::replication::log::Log;
 use crate::replication::master_link::Master;
@@ -286,7 +286,7 @@ fn execute_slice(
         }
         if !server.monitors.is_empty()
             && !argv.is_empty()
-            && let Ok(id) = find_command(server, &argv)
+            && let Ok(id) = find_propagated(server, &argv)
         {
             call::show_to_monitors(server, index, id, &argv);
         }
@@ -302,7 +302,7 @@ fn execute_slice(
 
 /// Counts a command that `execute_slice` handles itself in the statistics.
 fn count_control_command(server: &mut Server, index: ClientIndex, argv: &[&[u8]], duration_us: u64) {
-    let Ok(id) = find_command(server, argv) else { return };
+    let Ok(id) = find_propagated(server, argv) else { return };
     let has_failed = false;
     statistics::count_replicated(server, index, id, argv, duration_us, has_failed);
 }
@@ -388,7 +388,7 @@ pub(super) fn has_commands(master: &Master) -> bool {
 
 /// Executes one command of the master. Counts it in the statistics, and propagates it to the AOF.
 fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<(), CommandError> {
-    let id = find_command(server, argv)?;
+    let id = find_propagated(server, argv)?;
     let Some(client) = server.clients.at(index) else { return Ok(()) };
     client.last_command = Some(id);
     let db = client.db;
