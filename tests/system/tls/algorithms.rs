@@ -33,6 +33,14 @@ fn the_log_names_an_rsa_key_that_is_one_bit_short() {
 }
 
 #[test]
+fn the_log_names_explicit_curve_parameters() {
+    let authority = issue(&format!("{P256} -pkeyopt ec_param_enc:explicit"), P256);
+    let [certificate, key, ca] = ["server.crt", "server.key", "root.crt"].map(|file| authority.path(file));
+    let log = refusal_to_start(&["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &ca]);
+    assert!(log.contains("explicit curve parameters are not supported"), "{log}");
+}
+
+#[test]
 fn a_key_that_cannot_sign_is_refused_at_the_start() {
     // The private exponent of this key is larger than its modulus.
     let key = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/keys/rsa-unreduced-exponent.pem");

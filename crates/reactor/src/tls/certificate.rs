@@ -38,7 +38,10 @@ pub(super) fn unsupported_key(certificate: &[u8]) -> Option<String> {
     }
     let is_ec = key.algorithm.id == ID_EC_PUBLIC_KEY;
     // An ECDSA key names its curve in the parameters. For EdDSA, the algorithm itself is the curve.
-    let id = if is_ec { key.algorithm.parameters?.decode_as().ok()? } else { key.algorithm.id };
+    let id = if is_ec { key.algorithm.parameters?.decode_as() } else { Ok(key.algorithm.id) };
+    let Ok(id) = id else {
+        return Some("explicit curve parameters are not supported; use a key that names its curve".to_owned());
+    };
     let number = id.to_string();
     let is_unsupported_ec = is_ec && ![SECP_256_R_1, SECP_384_R_1, SECP_521_R_1].contains(&id);
     let name = match UNSUPPORTED_CURVES.iter().find(|(known, _)| *known == number) {

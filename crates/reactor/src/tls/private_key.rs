@@ -20,7 +20,7 @@ use webpki::RawPublicKeyEntity;
 const WRONG_PASS: &str = "it cannot be decrypted with the pass phrase given";
 /// The error for a key that the cryptographic library rejects.
 pub(super) const UNSUPPORTED: &str = "failed to parse private key; supported are P-256, P-384, P-521, Ed25519, and RSA \
-    with two primes and 2048 to 8192 bits, but not the key type RSA-PSS";
+    with two primes and 2048 to 8192 bits, but not the key type RSA-PSS or the Ed25519 encoding of ring 0.16";
 const REENCRYPT: &str = "convert the key with openssl pkey -aes256";
 
 /// Returns the first private key in a file. The pass phrase is only used if the key is encrypted.
