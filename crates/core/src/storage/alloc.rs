@@ -85,7 +85,7 @@ pub(super) mod ffi {
 }
 
 /// The global allocator of the program and of its tests.
-pub(crate) struct Jemalloc;
+pub struct Jemalloc;
 
 const PLAIN_ALIGN_MAX: usize = 8;
 /// The largest alignment that is obtained by rounding up the size, since size classes that are multiples of it are
