@@ -306,8 +306,8 @@ impl Catalog {
         self.definitions.iter().find_map(feature).or((self.dictionaries != older.dictionaries).then_some("FT.DICTADD"))
     }
 
-    /// One record for each field with `RecordedOptions`: its number and its arguments, separated by spaces, then a line
-    /// feed and the name of its index. RDB files contain these records.
+    /// The records that RDB files contain for the fields with `RecordedOptions`. Each has the field's number and its
+    /// arguments, separated by spaces, then a line feed and the name of its index.
     pub fn vector_option_records(&self) -> Vec<Vec<u8>> {
         let mut records = Vec::new();
         for Definition { schema, .. } in &self.definitions {

@@ -1,4 +1,4 @@
-//! What a server's INFO and errors tell about it.
+//! A server's role, version and availability, as its INFO and its errors show them.
 
 use crate::admin::address::Address;
 use crate::admin::{Error, ErrorKind, Node, Result};

@@ -551,7 +551,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// Who may read a file once its content has been replaced.
+/// The users who may read a file once its content has been replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
     /// The file keeps its mode.

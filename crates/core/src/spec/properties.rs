@@ -13,7 +13,7 @@ bits! {
         ALLOW_SUBSCRIBED = 1;
         /// A replica may send it on its replication link.
         ALLOW_REPLICATION_LINK = 2;
-        /// The target of a slot migration may send it on its link, which has no ACL user.
+        /// Another node may send it on the link of a slot migration, which has no ACL user.
         ALLOW_MIGRATION_LINK = 3;
         /// May turn a replica into a master, which discards the unapplied part of the replication stream.
         MAY_PROMOTE = 4;

@@ -83,7 +83,7 @@ fn combine_block<'a>(
     }
 }
 
-/// What BITOP does.
+/// An operation of BITOP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     And,

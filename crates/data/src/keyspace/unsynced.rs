@@ -178,7 +178,9 @@ mod tests {
 
     #[test]
     fn colliding_hashes_keep_their_own_epochs() {
-        let (mut rng, mut unsynced, mut model) = (crate::base::Rng::new(1), Unsynced::default(), BTreeMap::new());
+        let mut rng = crate::base::Rng::new(1);
+        let mut unsynced = Unsynced::default();
+        let mut model = BTreeMap::new();
         unsynced.set_active(true, CommitEpoch(1));
         for epoch in 1..40 {
             let hashes: Vec<u64> = (0..1500).map(|_| rng.below(20_000)).collect();

@@ -89,7 +89,6 @@ impl CommandEntry {
 }
 
 /// All commands of a server.
-#[derive(Default)]
 pub struct CommandTable {
     entries: Vec<CommandEntry>,
     /// An open-addressing hash table keyed by the lower-case name. `u16::MAX` marks an empty slot.
@@ -135,7 +134,13 @@ impl CommandTable {
 
     /// Builds a table of these commands, omitting the subcommand whose full name is `absent`.
     pub fn without(absent: &str, commands: impl Iterator<Item = &'static Command>) -> CommandTable {
-        let mut table = CommandTable::default();
+        let mut table = CommandTable {
+            entries: Vec::new(),
+            slots: Vec::new(),
+            names: Vec::new(),
+            keys: Vec::new(),
+            renamed: Vec::new(),
+        };
         for command in commands {
             let id = table.add(command.info.name.to_owned(), command, None);
             table.names.push((command.info.name.as_bytes().to_vec(), id));

@@ -127,7 +127,7 @@ impl Document {
 
     /// Calls `change` for each match for which `applies` is true, and returns a result per match, in the order of the
     /// matches. `change` must preserve the value's type, and must not modify the value if it fails.
-    /// It also receives the kind of the match's container, which is None for the root.
+    /// `change` also receives the kind of the match's container, which is None for the root.
     ///
     /// # Errors
     /// If a limit is exceeded or `change` fails.

@@ -79,7 +79,8 @@ fn an_index_can_be_freed_by_another_thread() {
 
 #[test]
 fn the_stems_of_other_languages_are_released_with_their_words() {
-    let (mut rng, mut index) = (Rng::new(1), index_of("LANGUAGE_FIELD l SCHEMA t TEXT"));
+    let mut rng = Rng::new(1);
+    let mut index = index_of("LANGUAGE_FIELD l SCHEMA t TEXT");
     for _ in 0..2000 {
         let mut pick = |choices: [&'static str; 4]| choices[rng.below(4) as usize];
         let (key, language) = (pick(["a", "b", "c", "d"]), pick(["german", "french", "english", "none"]));
