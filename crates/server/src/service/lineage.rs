@@ -179,5 +179,6 @@ pub(super) fn forget_if_volatile(cx: &mut PersistenceContext<'_>) {
 
 /// The paths of the RDB file, of the AOF that `manifest` lists, and of their record.
 pub(super) fn files(cx: &PersistenceContext<'_>, manifest: &Manifest) -> Files {
-    Files::new(&*cx.host.disk(), &rdb_path(cx.config), &cx.persistence.aof.names, manifest)
+    let aof = &cx.persistence.aof;
+    Files::new(&*cx.host.disk(), &rdb_path(cx.config), &aof.names, manifest, aof.record_lock.clone())
 }

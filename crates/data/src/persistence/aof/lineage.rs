@@ -12,7 +12,7 @@
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -83,6 +83,11 @@ pub struct Lineage {
     pub unchanged_at: Option<u64>,
 }
 
+/// Serializes the threads that write a record: a save, the commit of a rewrite, and the end of a full sync. Otherwise a
+/// record for the previous RDB file could replace that of the current one.
+#[derive(Clone, Debug, Default)]
+pub struct RecordLock(Arc<Mutex<()>>);
+
 /// The paths of an RDB file, an AOF and their record.
 #[derive(Clone, Debug)]
 pub struct Files {
@@ -93,6 +98,7 @@ pub struct Files {
     incremental_seq: u64,
     record: PathBuf,
     next_record: PathBuf,
+    lock: RecordLock,
 }
 
 /// The parts of a file that its fingerprint covers.
@@ -131,9 +137,15 @@ impl Lineage {
     }
 }
 
+impl RecordLock {
+    fn acquire(&self) -> MutexGuard<'_, ()> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Files {
     /// `rdb` is `dbfilename`. Servers that share a directory differ in it, so it is part of the record's name.
-    pub fn new(disk: &dyn Disk, rdb: &Path, names: &Names, manifest: &Manifest) -> Files {
+    pub fn new(disk: &dyn Disk, rdb: &Path, names: &Names, manifest: &Manifest, lock: RecordLock) -> Files {
         let path = |name: &[u8]| disk.absolute(&names.path(name));
         let record = [b".", names.stem(), b".", rdb.as_os_str().as_bytes(), b".lineage"].concat();
         let base = manifest.base.as_ref();
@@ -146,6 +158,7 @@ impl Files {
             incremental_seq: last_incremental.map_or(0, |file| file.seq),
             record: path(&record),
             next_record: path(&[&record, b".next".as_slice()].concat()),
+            lock,
         }
     }
 
@@ -172,11 +185,13 @@ impl Files {
 
     /// Records that a new AOF continues the current RDB file, or that there is no RDB file. A failure is logged.
     pub fn record_new_aof(&self, disk: &dyn Disk) {
+        let _guard = self.lock.acquire();
         self.log_failure(self.record_current_rdb(disk, Relation::Within, ABSENT, Extent::default()));
     }
 
     /// Records that the current RDB file supersedes the AOF, which is not being written. A failure is logged.
     pub fn record_rdb_ahead(&self, disk: &dyn Disk) {
+        let _guard = self.lock.acquire();
         let record = || {
             let base = self.base_fingerprint(disk)?;
             let extent = self.extent(disk, None)?;
@@ -303,6 +318,7 @@ impl ByteSink for RecordingSink {
     }
 
     fn commit(&mut self) -> io::Result<()> {
+        let _guard = self.files.lock.acquire();
         // The snapshot is worth more than its record, so it is installed even without one.
         let written = self.write_next();
         self.sink.commit()?;
@@ -330,8 +346,54 @@ fn fingerprint(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::{Receiver, Sender, channel};
+    use std::thread;
+    use std::time::Duration;
+
     use super::*;
     use crate::base::disk::MemoryDisk;
+
+    /// Before it installs the RDB file, it gives another thread the time to write a record.
+    struct InterruptedSink {
+        disk: MemoryDisk,
+        content: Vec<u8>,
+        committing: Sender<()>,
+        recorded: Receiver<()>,
+    }
+
+    impl ByteSink for InterruptedSink {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+            self.content.extend_from_slice(bytes);
+            Ok(())
+        }
+
+        fn commit(&mut self) -> io::Result<()> {
+            self.committing.send(()).unwrap();
+            let _ = self.recorded.recv_timeout(Duration::from_millis(100));
+            append_all(&*self.disk.create(Path::new("dump.rdb"))?, &self.content)
+        }
+
+        fn abandon(&mut self) {}
+    }
+
+    #[test]
+    fn a_record_that_is_written_during_a_save_does_not_replace_that_of_the_save() {
+        let disk = MemoryDisk::default();
+        append_all(&*disk.create(Path::new("dump.rdb")).unwrap(), b"received").unwrap();
+        let names = Names::new(Path::new("."), b"aof");
+        let files = Files::new(&disk, Path::new("dump.rdb"), &names, &Manifest::default(), RecordLock::default());
+        let (committing, is_committing) = channel();
+        let (has_recorded, recorded) = channel();
+        let sink = Box::new(InterruptedSink { disk: disk.clone(), content: Vec::new(), committing, recorded });
+        let mut sink = files.clone().record_save(sink, Arc::new(disk.clone()), Relation::Ahead, None);
+        thread::scope(|scope| {
+            scope.spawn(move || sink.write(b"saved").and_then(|()| sink.commit()).unwrap());
+            is_committing.recv().unwrap();
+            files.record_rdb_ahead(&disk);
+            let _ = has_recorded.send(());
+        });
+        assert_eq!(files.compare(&disk), Comparison::RdbContinues);
+    }
 
     #[test]
     fn a_record_round_trips_and_a_torn_one_is_ignored() {

@@ -21,7 +21,7 @@ mod writer;
 pub use background::{Background, Commit, NewManifest, Order, Pin, PinFailure, sync_names};
 pub use check::{Check, Console, Mode};
 pub use checksum::SharedChecksum;
-pub use lineage::{Comparison, Files, Lineage, Relation};
+pub use lineage::{Comparison, Files, Lineage, RecordLock, Relation};
 pub use loader::{AofSource, FileToLoad, TornEnd};
 pub use manifest::{Manifest, Names, path_of};
 pub use position::{LAST_KNOWN_FIELD, Position};
@@ -138,6 +138,8 @@ pub struct Aof {
     pub manifest: Manifest,
     /// How the dataset relates to those files while they are not being written.
     pub lineage: Lineage,
+    /// Held while that relation is recorded.
+    pub record_lock: RecordLock,
     /// The file that is being written.
     pub writer: Option<Writer>,
     /// Executes slow disk operations.
@@ -208,6 +210,7 @@ impl Default for Aof {
             names: Names::default(),
             manifest: Manifest::default(),
             lineage: Lineage::default(),
+            record_lock: RecordLock::default(),
             writer: None,
             background: None,
             trust: Trust::Good,
