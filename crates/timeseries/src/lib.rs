@@ -2,7 +2,7 @@
 //! form of RedisTimeSeries.
 //!
 //! It has no keyspace, replies or I/O, and depends on no other crate of Russet, so it compiles beside the C libraries.
-//! `russet-core` makes a `Series` a value type, `russet-data` keeps the `LabelIndex`, and the commands call the rest.
+//! `russet-core` makes a `Series` a value type and indexes its labels, and the commands call the rest.
 //!
 //! This crate is internal to Russet. Programs use the crate `russet`.
 #![forbid(unsafe_code)]
@@ -21,18 +21,16 @@ mod series;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 pub use aggregator::Aggregator;
 pub use chunk::{Chunk, Encoding};
-pub use labels::{Filter, IndexEntry, LabelIndex, LabelScan, Labels};
+pub use labels::{Filter, Labels};
 pub use range::{Aggregation, Buckets, Query, Range, check_empty_buckets};
 pub use rows::{Merge, Rows};
 pub use rule::{Compaction, Rule};
 pub use series::{DuplicatePolicy, Options, Series};
 
 /// The name of a key.
-pub type Key = Arc<[u8]>;
+pub type Key = Box<[u8]>;
 
 /// A value at a time, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -3,7 +3,7 @@
 use crate::chunks::Chunks;
 use crate::{Chunk, Compaction, Encoding, Error, Key, Labels, Relocator, Rule, Sample};
 
-/// A clone shares the labels and all chunks but the last.
+/// A clone shares all chunks but the last.
 #[derive(Clone, Debug)]
 pub struct Series {
     pub(crate) chunks: Chunks,
@@ -107,8 +107,17 @@ impl Series {
         size_of::<Series>() + self.key.len() + self.labels.heap_bytes() + rules + self.chunks.heap_bytes()
     }
 
-    /// Defragments everything but the chunks and the names of keys.
+    /// Defragments everything but the chunks.
     pub fn relocate_metadata(&mut self, relocator: &mut impl Relocator) {
+        /// Bounds the time of a defragmentation step. The destinations of further rules stay in place.
+        const RULES_MAX: usize = 256;
+        relocator.bytes(&mut self.key);
+        if let Some(source) = &mut self.source {
+            relocator.bytes(source);
+        }
+        for rule in self.rules.iter_mut().take(RULES_MAX) {
+            relocator.bytes(&mut rule.destination);
+        }
         relocator.vec(&mut self.rules);
         self.labels.relocate(relocator);
         self.chunks.relocate_list(relocator);

@@ -39,7 +39,7 @@ impl ModuleValue for Series {
     }
 
     fn free_effort(&self) -> usize {
-        2 * (self.chunks().len() + self.labels.iter().len())
+        2 * self.chunks().len()
     }
 
     fn defragment(&mut self, cursor: NodePlace, mover: &mut Mover) -> Option<NodePlace> {

@@ -3,10 +3,9 @@
 //!
 //! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::defrag`).
 
-use russet_timeseries::IndexEntry;
-
 use crate::storage::table::Unfinished;
 use crate::storage::{Mover, PassGain};
+use crate::types::LabelCursor;
 
 use super::Keyspace;
 
@@ -23,7 +22,7 @@ pub struct Defrag {
     unfinished: Vec<Unfinished>,
     unfinished_db: usize,
     /// The cursor in the label index of `unfinished_db`, which follows its table.
-    next_label: Option<IndexEntry>,
+    next_label: Option<LabelCursor>,
     /// The percentage of time that defragmentation may use; zero while it is inactive.
     pub running_percent: u32,
     /// When the next slice of time begins, on the monotonic clock.
@@ -61,9 +60,8 @@ impl Keyspace {
                     unfinished.extend(state.move_nodes(value, mover));
                     continue;
                 }
-                *next_label = next_label.take().and_then(|first| state.move_labels(&first));
-                // This step is long enough for the caller to check the clock.
-                return false;
+                *next_label = next_label.and_then(|label| state.move_labels(label, mover));
+                continue;
             }
             let Some(state) = dbs.nth(*db) else {
                 *db = 0;
@@ -74,7 +72,7 @@ impl Keyspace {
             if *cursor == 0 {
                 *db += 1;
                 if state.series_and_suggestions().count > 0 {
-                    *next_label = Some(IndexEntry::default());
+                    *next_label = Some(LabelCursor::default());
                 }
             }
         }

@@ -1,11 +1,11 @@
 //! The index of a database's time series by label. `DbState` updates it with the table, so it follows every way in
 //! which a key comes or goes, and belongs to its database through flushes, swaps and slot imports.
 
-use russet_timeseries::{LabelIndex, Labels, Series};
+use russet_timeseries::{Labels, Series};
 
 use super::Db;
 use crate::storage::{EntryMut, EntryRef, Type};
-use crate::types::{module, read_series};
+use crate::types::{LabelIndex, module, read_series};
 
 #[derive(Default)]
 pub(super) struct SeriesAndSuggestions {

@@ -5,16 +5,13 @@
 //! Deliberately absent: events, the snapshot (`Db` and `Keyspace` announce a change before they make it), freeing removed
 //! entries.
 
-use russet_timeseries::IndexEntry;
-
 use super::idempotency::IdempotentStreams;
 use super::labels::SeriesAndSuggestions;
 use crate::base::{KeyHasher, Slot, UnixMillis};
 use crate::storage::stream::Stream;
 use crate::storage::table::{self, Unfinished, prefix_of_hash};
-use crate::storage::{
-    EntryMut, EntryRef, ExpiryIndex, Mover, NewValue, Object, OwnedEntry, Table, Type, Value, flush_thread_cache,
-};
+use crate::storage::{EntryMut, EntryRef, ExpiryIndex, Mover, NewValue, Object, OwnedEntry, Table, Type, Value};
+use crate::types::LabelCursor;
 use crate::types::hash::next_field_expiry;
 
 /// One database.
@@ -241,9 +238,9 @@ impl DbState {
         self.table.move_nodes(unfinished, mover)
     }
 
-    /// Defragments a part of the label index. Returns the entry to resume from, or None if it is finished.
-    pub(super) fn move_labels(&mut self, first: &IndexEntry) -> Option<IndexEntry> {
-        self.indexes.series_and_suggestions.labels.reinsert(first, flush_thread_cache)
+    /// Defragments a part of the label index. Returns the position to resume from, or None if it is finished.
+    pub(super) fn move_labels(&mut self, cursor: LabelCursor, mover: &mut Mover) -> Option<LabelCursor> {
+        self.indexes.series_and_suggestions.labels.defragment(cursor, mover)
     }
 
     /// An empty database for imported keys that will later be merged into `other`.

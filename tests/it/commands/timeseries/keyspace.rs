@@ -3,6 +3,22 @@
 use crate::runner::{TestNode, run};
 
 #[test]
+fn a_long_name_is_not_copied_for_each_of_many_labels() {
+    let mut node = TestNode::new(&[]);
+    let name = "n".repeat(20_000);
+    let labels: String = (0..1000).map(|number| format!(" l{number} v")).collect();
+    node.ask("TS.CREATE short LABELS l1 other");
+    let before = node.node.server.memory_usage().data;
+    assert_eq!(node.ask(&format!("TS.CREATE {name} LABELS{labels}")), "OK");
+    assert!(node.node.server.memory_usage().data < before + 1_000_000);
+    assert_eq!(node.ask("TS.QUERYINDEX l999=v"), format!("[{name}]"));
+    assert_eq!(node.ask("TS.QUERYINDEX l1=other"), "[short]");
+    node.ask(&format!("TS.ALTER {name} LABELS l1 other"));
+    assert_eq!(node.ask("TS.QUERYINDEX l999=v"), "[]");
+    assert_eq!(node.ask("TS.QUERYINDEX l1=other"), format!("[{name} short]"));
+}
+
+#[test]
 fn the_label_index_follows_every_way_in_which_a_key_comes_or_goes() {
     for (requests, keys) in [
         ("DEL a", ""),

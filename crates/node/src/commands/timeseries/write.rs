@@ -235,9 +235,9 @@ fn add(
 ) -> Result<Added, Error> {
     let default = default_policy(cx);
     let mut changes = Vec::new();
-    let mut destinations: SmallVec<Key, 4> = SmallVec::new();
+    let mut destinations: SmallVec<SmallVec<u8, 64>, 4> = SmallVec::new();
     let added = update(&mut cx.db, key, |series| {
-        destinations.extend(series.rules.iter().map(|rule| rule.destination.clone()));
+        destinations.extend(series.rules.iter().map(|rule| SmallVec::from(&*rule.destination)));
         let own = policy.or(series.options.duplicate_policy);
         let last = series.last();
         let policy = own.unwrap_or(default);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use russet_timeseries::arguments::{Output, Selection, Shown};
-use russet_timeseries::{Aggregator, Error, LabelScan, Range, Rows, Sample, Series, check_empty_buckets};
+use russet_timeseries::{Aggregator, Error, Range, Rows, Sample, Series, check_empty_buckets};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, SlotSet};
@@ -14,7 +14,7 @@ use crate::service::task::Caller;
 use crate::service::task::message::Failure;
 use crate::state::Server;
 use crate::state::search::MigrationHold;
-use crate::types::read_series;
+use crate::types::{LabelScan, read_series};
 
 /// The work of one step, in the units of `Range::run`.
 pub const STEP_BUDGET: usize = 32 * 1024;
