@@ -17,7 +17,6 @@ use std::ptr::NonNull;
 use super::alloc::{self, Run, runs_of};
 use super::module::ModuleValue;
 use super::page_set::PageSet;
-use super::pass::{PassDepth, PassGain};
 
 /// Decides which allocations move, and counts them.
 #[derive(Debug, Default)]
@@ -26,8 +25,8 @@ pub struct Mover {
     kept: PageSet,
     /// Whether to move every allocation, regardless of fragmentation.
     of_everything: bool,
-    pub(super) depth: PassDepth,
-    pub(super) gain: PassGain,
+    /// The size of the runs of pages that the current pass has emptied.
+    freed_bytes: usize,
     /// The number of allocations that were moved.
     pub moved: u64,
     /// The total size of the moved allocations.
@@ -46,22 +45,10 @@ impl Mover {
         Mover { of_everything: true, ..Mover::default() }
     }
 
-    /// Sets the depth of a pass that is about to begin.
-    pub fn set_depth(&mut self, depth: PassDepth) {
-        self.depth = depth;
-    }
-
-    /// Ends a pass, so that the next one judges every run again.
-    pub fn end_pass(&mut self) -> PassGain {
+    /// Ends a pass, so that the next one judges every run again. Returns the size of the runs that it has emptied.
+    pub fn end_pass(&mut self) -> usize {
         self.kept = PageSet::default();
-        self.depth = PassDepth::default();
-        std::mem::take(&mut self.gain)
-    }
-
-    /// Is it already known that this allocation stays?
-    #[inline]
-    pub(super) fn keeps(&self, pointer: NonNull<u8>) -> bool {
-        self.kept.contains(pointer.addr().get())
+        std::mem::take(&mut self.freed_bytes)
     }
 
     /// Calls `relocate` to move an allocation, if that reduces fragmentation. Returns its current address. An allocation
@@ -119,7 +106,7 @@ impl Mover {
         let was_last = source.free + 1 == source.places;
         // The old run is kept if the allocation has only moved within it.
         if was_last && !self.kept.contains(old_address) {
-            self.gain.bytes += source.bytes;
+            self.freed_bytes += source.bytes;
         }
     }
 

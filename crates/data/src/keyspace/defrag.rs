@@ -3,8 +3,8 @@
 //!
 //! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::defrag`).
 
+use crate::storage::Mover;
 use crate::storage::table::Unfinished;
-use crate::storage::{Mover, PassGain};
 use crate::types::LabelCursor;
 
 use super::Keyspace;
@@ -85,7 +85,8 @@ impl Keyspace {
     }
 
     /// Ends the current pass, whether or not it is complete. The next call of `move_entries` starts at the first key.
-    pub fn end_defrag_pass(&mut self) -> PassGain {
+    /// Returns the bytes that the pass has freed.
+    pub fn end_defrag_pass(&mut self) -> usize {
         let defrag = &mut self.defrag;
         defrag.db = 0;
         defrag.cursor = 0;

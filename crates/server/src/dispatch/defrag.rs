@@ -71,9 +71,8 @@ pub fn defragment(server: &mut Server) {
 pub(crate) fn begin_paid_pass(server: &mut Server, pages: Pages) {
     server.keyspace.end_defrag_pass();
     let visited_count = server.defrag_visited_count();
-    let depth = server.memory.paid_defrag.begin_pass(pages, visited_count);
+    server.memory.paid_defrag.begin_pass(pages, visited_count);
     let defrag = &mut server.keyspace.defrag;
-    defrag.mover.set_depth(depth);
     if defrag.running_percent == 0 {
         defrag.running_percent = server.config.active_defrag_cycle_min.max(1) as u32;
         defrag.since_us = server.now.mono.0;
@@ -111,9 +110,9 @@ fn schedule_defrag_slice(server: &mut Server, spent_us: u64) {
 /// Ends a pass over the keys. Another follows if fragmentation is still high, unless defragmentation must rest.
 fn end_defrag_pass(server: &mut Server) {
     let now = server.now.mono.0;
-    let gain = server.keyspace.end_defrag_pass();
+    let freed_bytes = server.keyspace.end_defrag_pass();
     if server.memory.paid_defrag.is_running() {
-        server.memory.paid_defrag.end_pass(gain);
+        server.memory.paid_defrag.end_pass(freed_bytes);
         // Read the resident memory again before the writers resume.
         server.memory.probe.above = 0;
     }

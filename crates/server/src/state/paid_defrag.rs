@@ -8,22 +8,16 @@
 //! Deliberately absent: measuring (`service::memory`), moving (`dispatch::defrag`), and waiting
 //! (`dispatch::backpressure`, `service::load`, and `service::replication::replica` for the master's stream).
 
-use crate::storage::{PassDepth, PassGain};
-
 use super::Server;
 
 /// A pass has a gain if it frees `1 / GAIN_DIVISOR` of the fewest gaps that begin one.
 const GAIN_DIVISOR: usize = 4;
-/// Passes move only entries while that closes `1 / ENTRY_GAIN_DIVISOR` of the gaps.
-const ENTRY_GAIN_DIVISOR: usize = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct PaidDefrag {
     pass: Option<Pass>,
     /// The gaps that a pass has failed to close, because their pages hold unmovable allocations.
     stuck_gap_bytes: usize,
-    /// The depth of the running pass, or else of the next one.
-    depth: PassDepth,
     /// `Pages::occupied_bytes` at the last reading.
     occupied_bytes: usize,
 }
@@ -63,20 +57,17 @@ impl PaidDefrag {
         !self.is_running() && new_gap_bytes >= pages.room_bytes().max(pages.gap_bytes_min)
     }
 
-    /// Begins a pass, and returns its depth. `visited_count` is the number of keys that defragmentation has ever visited.
-    pub(crate) fn begin_pass(&mut self, start: Pages, visited_count: u64) -> PassDepth {
+    /// Begins a pass. `visited_count` is the number of keys that defragmentation has ever visited.
+    pub(crate) fn begin_pass(&mut self, start: Pages, visited_count: u64) {
         self.pass = Some(Pass { start, visited_before: visited_count });
-        self.depth
     }
 
-    /// Ends the pass, if one is running. If it has gained nothing at full depth, only new gaps begin another.
-    pub(crate) fn end_pass(&mut self, gain: PassGain) {
+    /// Ends the pass, if one is running. If it has gained nothing, only new gaps begin another.
+    pub(crate) fn end_pass(&mut self, freed_bytes: usize) {
         let Some(Pass { start, .. }) = self.pass.take() else { return };
-        let is_stuck = self.depth == PassDepth::Values && gain.bytes < start.gap_bytes_min / GAIN_DIVISOR;
+        let is_stuck = freed_bytes < start.gap_bytes_min / GAIN_DIVISOR;
         // The next reading lowers the maximum to the gaps that exist.
         self.stuck_gap_bytes = if is_stuck { usize::MAX } else { 0 };
-        let entries_suffice = gain.entry_bytes >= start.gap_bytes / ENTRY_GAIN_DIVISOR;
-        self.depth = if entries_suffice { PassDepth::Entries } else { PassDepth::Values };
     }
 
     /// Has the process grown by more than the pass has released?
@@ -145,29 +136,19 @@ mod tests {
     fn within_the_margin_writers_wait_until_the_pass_ends() {
         let mut paid = begun_at(pages(970, 40));
         assert!(paid.is_behind(5099, 100));
-        paid.end_pass(PassGain { bytes: 30, entry_bytes: 0 });
+        paid.end_pass(30);
         assert!(!paid.is_behind(5100, 100));
     }
 
     #[test]
     fn after_a_pass_without_a_gain_only_new_gaps_begin_another() {
         let mut paid = begun_at(pages(970, 40));
-        paid.end_pass(PassGain { bytes: 1, entry_bytes: 0 });
+        paid.end_pass(1);
         for (gaps, begins) in [(40, false), (47, false), (20, false), (28, true)] {
             assert_eq!(paid.handle_reading(pages(970, gaps)), begins, "{gaps}");
         }
         let mut paid = begun_at(pages(970, 40));
-        paid.end_pass(PassGain { bytes: 2, entry_bytes: 0 });
+        paid.end_pass(2);
         assert!(paid.handle_reading(pages(970, 38)));
-    }
-
-    #[test]
-    fn values_are_skipped_only_while_moving_entries_closes_the_gaps() {
-        let mut paid = begun_at(pages(970, 30));
-        for (entry_bytes, depth) in [(9, PassDepth::Values), (10, PassDepth::Entries), (0, PassDepth::Values)] {
-            paid.end_pass(PassGain { bytes: entry_bytes, entry_bytes });
-            assert!(paid.handle_reading(pages(970, 30)));
-            assert_eq!(paid.begin_pass(pages(970, 30), 0), depth);
-        }
     }
 }

@@ -3,7 +3,6 @@
 
 use super::super::entry;
 use super::super::mover::{Mover, NodePlace};
-use super::super::pass::PassDepth;
 use super::super::prefetch::prefetch;
 use super::segment::SegmentPtr;
 use super::{EntryMut, Table};
@@ -25,22 +24,18 @@ impl Table {
         let hash = cursor << 16;
         let (segment, depth) = self.directories.find(hash);
         let index = segment.home(hash, depth);
-        prefetch_entries(segment, index, mover);
+        prefetch_entries(segment, index);
         // SAFETY: the segment is live and exclusively held by `&mut self`.
         let bucket = unsafe { &mut *segment.bucket(index) };
         for raw in bucket.slots.iter_mut().flatten() {
             let moved_before = mover.moved;
             let old = *raw;
-            let freed_before = mover.gain.bytes;
             // SAFETY: entries in slots are live allocations.
             *raw = unsafe { mover.relocate_with(old, || entry::relocate(old)) };
-            mover.gain.entry_bytes += mover.gain.bytes - freed_before;
-            if mover.depth == PassDepth::Values {
-                // SAFETY: the slot holds a live entry, and is held exclusively as the segment is.
-                let mut entry = unsafe { EntryMut::from_slot(raw) };
-                if let Some(place) = entry.move_nodes(NodePlace::default(), mover) {
-                    unfinished.push(Unfinished { hash: self.hasher.hash_near(hash, entry.read().key()), place });
-                }
+            // SAFETY: the slot holds a live entry, and is held exclusively as the segment is.
+            let mut entry = unsafe { EntryMut::from_slot(raw) };
+            if let Some(place) = entry.move_nodes(NodePlace::default(), mover) {
+                unfinished.push(Unfinished { hash: self.hasher.hash_near(hash, entry.read().key()), place });
             }
             let is_moved = mover.moved > moved_before;
             *if is_moved { &mut mover.keys_moved } else { &mut mover.keys_stayed } += 1;
@@ -57,7 +52,7 @@ impl Table {
 }
 
 /// Prefetches the entries that the pass will read soon after the bucket at `index`.
-fn prefetch_entries(segment: SegmentPtr, index: usize, mover: &Mover) {
+fn prefetch_entries(segment: SegmentPtr, index: usize) {
     let ahead = index + PREFETCH_BUCKETS;
     let first = if index == 0 { 0 } else { ahead };
     let end = usize::from(segment.buckets()).min(ahead + 1);
@@ -65,9 +60,7 @@ fn prefetch_entries(segment: SegmentPtr, index: usize, mover: &Mover) {
         // SAFETY: the segment is live, and the caller holds no reference to a bucket.
         let bucket = unsafe { &*segment.bucket(index) };
         for raw in bucket.slots.iter().flatten() {
-            if mover.depth == PassDepth::Values || !mover.keeps(*raw) {
-                prefetch(raw.as_ptr());
-            }
+            prefetch(raw.as_ptr());
         }
     }
 }
@@ -84,7 +77,7 @@ mod tests {
         loop {
             cursor = table.move_entries(cursor, mover, &mut Vec::new());
             if cursor == 0 {
-                return mover.end_pass().entry_bytes;
+                return mover.end_pass();
             }
         }
     }
@@ -105,7 +98,6 @@ mod tests {
             let key = n.to_be_bytes();
             if rng.below(10) < 7 { drop(table.remove(table.hash(&key), &key)) } else { left.push(n) }
         }
-        mover.set_depth(PassDepth::Entries);
         let freed_bytes = walk(&mut table, &mut mover);
         // The deleted values have 300 bytes for each key.
         assert!(cfg!(miri) || freed_bytes as u64 > keys * 200, "{freed_bytes} bytes");
