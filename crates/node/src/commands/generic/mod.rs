@@ -131,6 +131,7 @@ const RENAME: Command = Command {
         complexity: "O(1), plus the time to free an overwritten value",
         summary: "Renames a key, replacing any key that has the new name.",
         flags: Flags::WRITE,
+        growth: Some(|argv, _| Growth::Value.only_if(argv[2].len() > argv[1].len())),
         categories: Categories::KEYSPACE,
         keys: &[
             KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::DELETE)),
@@ -150,6 +151,7 @@ const RENAMENX: Command = Command {
         complexity: "O(1)",
         summary: "Renames a key unless the new name already exists.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|argv, _| Growth::Value.only_if(argv[2].len() > argv[1].len())),
         categories: Categories::KEYSPACE,
         keys: &[
             KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::DELETE)),

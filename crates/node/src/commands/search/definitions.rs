@@ -131,6 +131,7 @@ const FT_ALIASADD: Command = Command {
         name: "ft.aliasadd",
         arity: Arity::Exactly(3),
         summary: "Adds an alias of an index.",
+        growth: Some(|_, _| Growth::Value),
         arguments: &[string("alias"), string("index")],
         ..WRITE
     },

@@ -99,6 +99,7 @@ const SMOVE: Command = Command {
         complexity: "O(1)",
         summary: "Moves a member from one set to another.",
         flags: Flags::FAST.or(Flags::WRITE),
+        growth: Some(|_, _| Growth::Value),
         categories: Categories::SET,
         keys: &[
             KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::DELETE)),
