@@ -368,16 +368,6 @@ mod linux {
         Some([at(48)?, at(49)?, at(50)?, at(51)?])
     }
 
-    /// Makes a TCP socket report readability only once it holds `bytes` or its buffer is full. Returns false on
-    /// failure.
-    pub(crate) fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
-        let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
-        let value = (&raw const bytes).cast();
-        let len = size_of_val(&bytes) as libc::socklen_t;
-        // SAFETY: the descriptor is open, and the value is a live integer of that length.
-        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, len) == 0 }
-    }
-
     /// Filters a socket's incoming packets with a classic BPF program.
     pub(crate) fn attach_filter(socket: &Socket, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
         let instruction =
@@ -575,10 +565,6 @@ mod portable {
         None
     }
 
-    pub(crate) fn set_low_watermark(_socket: BorrowedFd<'_>, _bytes: usize) -> bool {
-        false
-    }
-
     pub(crate) fn attach_filter(_socket: &Socket, _program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -606,7 +592,7 @@ mod tests {
         MPTCP limit_unsent lower_priority shorten_slice current_cpu bind_thread_to start_sync has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
-        allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
+        allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages
         attach_filter detach_filter allow_huge_pages advise_huge_pages split_huge_pages compaction_stalls
         is_in_memory allowed_cpus mappable_bytes freeze_receive_buffer
         INHERITS_TCP_OPTIONS allocate exchange

@@ -160,7 +160,6 @@ impl MainLoop {
         };
         let end = if let Some(mut argument) = self.node.lend_argument(index) {
             let (_, end) = connection.read_argument(&mut argument);
-            self.watermarks.adjust(self.node.server.now.mono.0, index, connection, argument.missing(), end);
             self.node.return_argument(index, argument);
             end
         } else {

@@ -9,7 +9,6 @@ use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
-use super::low_watermark::Watermark;
 use super::zero_copy::{self, SPLICED_BYTES_MIN};
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::state::ClientId;
@@ -196,7 +195,6 @@ pub(crate) struct Connection {
     pub(crate) has_backlog: bool,
     /// Whether the client's address is in `priority-subnets`.
     pub(crate) has_priority: bool,
-    pub(crate) watermark: Watermark,
 }
 
 impl Connection {
@@ -214,7 +212,6 @@ impl Connection {
             sent_long_argument: false,
             has_backlog: false,
             has_priority: false,
-            watermark: Watermark::default(),
         }
     }
 

@@ -12,7 +12,6 @@ mod io_threads;
 mod line;
 mod links;
 pub(super) mod listener;
-mod low_watermark;
 mod syn_filter;
 pub(super) mod zero_copy;
 
@@ -51,7 +50,6 @@ use departed::Departed;
 use io_threads::IoThreads;
 use links::{FIRST_LINK, Links};
 use listener::Listener;
-use low_watermark::Watermarks;
 
 /// Reads are batched until they exceed this many bytes. A larger batch is executed immediately, while it is still in
 /// the CPU cache.
@@ -96,7 +94,6 @@ pub(super) struct MainLoop {
     /// Set if the node has a proxy port.
     freeze_detector: Option<Arc<FreezeDetector>>,
     handshakes: handshakes::Handshakes,
-    watermarks: Watermarks,
     reload: Reload,
     tls_sessions: Vec<Arc<tls::SessionCache>>,
     /// When `trim_caches` is next due, on the monotonic clock.
@@ -161,7 +158,6 @@ impl MainLoop {
             ping_responder,
             freeze_detector,
             handshakes: Default::default(),
-            watermarks: Watermarks::default(),
             reload: Reload::default(),
             tls_sessions: Vec::new(),
             trim_at_us: 0,
@@ -327,7 +323,6 @@ impl MainLoop {
         }
         self.close_timed_out_handshakes(start.mono.0);
         self.abort_timed_out_connects(start.mono.0);
-        self.expire_watermarks(start.mono.0);
         self.reload_tls(start.mono.0);
         if start.mono.0 >= self.trim_at_us {
             self.trim_caches(start.mono.0);
@@ -445,7 +440,6 @@ impl MainLoop {
             + self.unread.shrink_if_sparse()
             + self.gathered.as_deref_mut().map_or(0, crate::node::ReadBatch::shrink_lists)
             + self.handshakes.shrink_queues()
-            + self.watermarks.shrink_queue()
             + self.links.shrink_tables()
             + self.io.shrink_table();
         self.table_charge = Some(self.node.server.keyspace.ledger().charge(Account::Connections, bytes));
