@@ -2,7 +2,9 @@
 //! client's state is refused.
 
 use russet_core::base::Account;
+use russet_core::spec::Flags;
 use russet_core::storage::alloc;
+use russet_server::state::ClientIndex;
 
 use crate::runner::{TestNode, encode};
 
@@ -139,10 +141,10 @@ fn writers_wait_for_a_purge_that_leaves_the_event_loop_free() {
     assert_eq!(node.read("writer").as_deref(), Some("OK"));
 }
 
-/// Sends the start of an upload of 3 MB. Returns its rest.
-fn begin_upload(node: &mut TestNode, client: &str) -> Vec<u8> {
+/// Sends the first `sent_bytes` of an upload of 3 MB. Returns its rest.
+fn begin_upload(node: &mut TestNode, client: &str, sent_bytes: usize) -> Vec<u8> {
     let mut request = set(client, 3 * MB);
-    let rest = request.split_off(1000);
+    let rest = request.split_off(sent_bytes);
     node.send(client, &request);
     rest
 }
@@ -152,55 +154,162 @@ fn is_unread(node: &mut TestNode, client: &str) -> bool {
     node.node.pause_reading(index)
 }
 
+/// Begins uploads that hold 14 MB at once. Their clients are named by numbers from zero.
+fn begin_burst(node: &mut TestNode) {
+    for number in 0..14 {
+        begin_upload(node, &number.to_string(), MB);
+    }
+}
+
+fn resumed(node: &mut TestNode) -> Vec<ClientIndex> {
+    std::iter::from_fn(|| node.node.poll_readable()).map(|(index, _)| index).collect()
+}
+
 #[test]
-fn an_upload_stays_in_its_socket_until_there_is_room() {
-    for (free_mb, must_wait) in [(16, true), (500, false)] {
-        let mut node = node_with_free_memory(free_mb, &[]);
-        let rest = begin_upload(&mut node, "first");
-        begin_upload(&mut node, "second");
-        begin_upload(&mut node, "third");
-        assert_eq!(["first", "second", "third"].map(|client| is_unread(&mut node, client)), [false, false, must_wait]);
-        assert_eq!(node.ask("SET small v"), "OK");
-        node.send("first", &rest);
-        assert_eq!(node.read("first").as_deref(), Some("OK"));
-        assert_eq!(node.node.poll_readable().is_some(), must_wait);
-        assert!(!is_unread(&mut node, "third"));
+fn announced_bytes_hold_back_no_upload() {
+    let mut node = node_with_free_memory(16, &[]);
+    for number in 0..20 {
+        begin_upload(&mut node, &number.to_string(), 1000);
+        assert!(!is_unread(&mut node, &number.to_string()));
     }
 }
 
 #[test]
-fn a_stalled_upload_is_closed_only_if_others_wait() {
-    let mset = encode(&[b"MSET".to_vec(), b"a".to_vec(), vec![b'v'; 3 * MB], b"b".to_vec(), b"v".to_vec()]);
-    // The client stalls within its long argument, or after it.
-    for stalled_bytes in [1000, mset.len() - 5] {
-        let mut node = node_with_free_memory(16, &[]);
-        let rest = begin_upload(&mut node, "slow");
-        node.send("stalled", &mset[..1000]);
-        node.send("stalled", &mset[1000..stalled_bytes]);
-        node.advance_ms(20_000);
-        assert!(node.is_connected("stalled"));
-        node.send("slow", &rest[..20_000]);
-        begin_upload(&mut node, "waiting");
-        assert!(is_unread(&mut node, "waiting"));
-        node.advance_ms(1000);
-        assert_eq!(["slow", "stalled", "waiting"].map(|client| node.is_connected(client)), [true, false, true]);
-        assert!(!is_unread(&mut node, "waiting"));
+fn beyond_their_budget_all_uploads_but_one_wait_briefly() {
+    for (free_mb, must_wait) in [(24, true), (500, false)] {
+        let mut node = node_with_free_memory(free_mb, &[]);
+        begin_burst(&mut node);
+        begin_upload(&mut node, "new", 1000);
+        assert_eq!(["0", "new"].map(|client| is_unread(&mut node, client)), [must_wait; 2]);
+        assert_eq!(node.ask("SET small v"), "OK");
+        // No upload makes progress meanwhile.
+        for _ in 0..50 {
+            node.advance_ms(1);
+        }
+        assert_eq!(resumed(&mut node).len(), if must_wait { 2 } else { 0 });
+        assert!(!is_unread(&mut node, "new"));
     }
+}
+
+#[test]
+fn an_upload_that_has_fully_arrived_never_stays_in_its_socket() {
+    for is_reported in [true, false] {
+        let mut node = node_with_free_memory(24, &[]);
+        begin_burst(&mut node);
+        let rest = begin_upload(&mut node, "new", 1000);
+        // This one becomes exempt.
+        assert!(is_unread(&mut node, "0"));
+        node.host.unread_bytes.set(MB);
+        assert!(is_unread(&mut node, "new"));
+        node.host.unread_bytes.set(rest.len());
+        // An I/O thread does not report the input of a paused connection.
+        if !is_reported {
+            node.turn();
+            assert!(resumed(&mut node).contains(&node.client("new")));
+        }
+        assert!(!is_unread(&mut node, "new"));
+    }
+}
+
+#[test]
+fn an_upload_is_read_while_writers_wait_and_keeps_its_place_among_them() {
+    let (mut node, _) = slowly_evicting_cache();
+    node.ask("CONFIG SET process-memory-limit 1gb");
+    node.send("grower", b"AUTH other x\r\nSETRANGE large 1000000 v\r\nSET other v\r\n");
+    let upload = set("key", 200_000);
+    let (head, rest) = upload.split_at(1000);
+    node.send("writer", head);
+    assert!(!is_unread(&mut node, "writer"));
+    node.send("deleter", b"DEL key\r\n");
+    assert_eq!(node.read("deleter").as_deref(), Some("(int) 0"), "an incomplete request holds back nothing");
+    node.send("writer", rest);
+    node.send("deleter", b"DEL key\r\n");
+    assert_eq!(node.read("writer"), None);
+    assert_eq!(await_reply(&mut node, "deleter"), "(int) 1");
+}
+
+#[test]
+fn uploads_that_never_wait_starve_no_other() {
+    let mut node = node_with_free_memory(24, &[("maxmemory-policy", "allkeys-lru")]);
+    begin_burst(&mut node);
+    assert!(is_unread(&mut node, "0"));
+    let upload = set("key", 100_000);
+    for _ in 0..50 {
+        node.send("busy", &upload[..1000]);
+        node.send("busy", &upload[1000..]);
+        node.advance_ms(1);
+    }
+    assert!(!is_unread(&mut node, "0"));
+}
+
+#[test]
+fn an_upload_that_has_arrived_keeps_its_place_in_the_queue_of_an_overloaded_server() {
+    let mut node = TestNode::new(&[]);
+    let [writer, deleter] = ["writer", "deleter"].map(|client| node.client(client));
+    node.node.server.overload.is_scheduling = true;
+    let upload = set("key", 100_000);
+    let (head, rest) = upload.split_at(65_536);
+    node.node.receive(writer, head);
+    assert!(!node.node.pause_reading(writer));
+    node.node.receive(writer, rest);
+    node.node.receive(deleter, b"DEL key\r\n");
+    assert_eq!(await_reply(&mut node, "deleter"), "(int) 1");
+}
+
+#[test]
+fn a_large_upload_gets_its_turn_although_smaller_ones_take_all_credit() {
+    let mut node = node_with_free_memory(24, &[("maxmemory-policy", "allkeys-lru")]);
+    begin_burst(&mut node);
+    begin_upload(&mut node, "large", 1000);
+    assert!(is_unread(&mut node, "large"));
+    let has_turn = (0..500).any(|_| {
+        for number in 0..14 {
+            is_unread(&mut node, &number.to_string());
+        }
+        node.advance_ms(1);
+        resumed(&mut node).contains(&node.client("large"))
+    });
+    assert!(has_turn);
+}
+
+#[test]
+fn a_stalled_upload_is_not_closed() {
+    let mut node = node_with_free_memory(24, &[]);
+    begin_upload(&mut node, "stalled", 1000);
+    begin_burst(&mut node);
+    for _ in 0..40 {
+        is_unread(&mut node, "0");
+        node.advance_ms(500);
+    }
+    assert!(node.is_connected("stalled"));
 }
 
 #[test]
 fn a_waiting_upload_is_not_idle() {
-    let mut node = node_with_free_memory(16, &[("timeout", "1")]);
-    let rests = ["first", "second"].map(|client| (client, begin_upload(&mut node, client)));
-    begin_upload(&mut node, "waiting");
-    assert!(is_unread(&mut node, "waiting"));
-    for step in 0..20 {
-        for (client, rest) in &rests {
-            node.send(client, &rest[step * 20_000..][..20_000]);
+    let mut node = node_with_free_memory(24, &[("timeout", "1")]);
+    begin_burst(&mut node);
+    let _freeing = node.node.server.keyspace.ledger().charge(Account::LazyFree, 4 * MB);
+    node.advance_ms(200);
+    assert!(is_unread(&mut node, "0"));
+    for _ in 0..10 {
+        for number in 1..14 {
+            node.send(&number.to_string(), b"v");
         }
         node.advance_ms(500);
     }
-    assert!(node.is_connected("waiting"));
+    assert!(node.is_connected("0"));
+}
+
+#[test]
+fn the_memory_of_the_kernel_counts_toward_the_limit() {
+    for (kernel_mb, evicts) in [(10, false), (21, true)] {
+        let mut node = TestNode::new(&[("maxmemory-policy", "allkeys-lru"), ("process-memory-limit", "64mb")]);
+        fill(&mut node);
+        node.host.resident_overhead.set(Some(40 * MB - alloc::used_memory()));
+        node.host.kernel_bytes.set(kernel_mb * MB);
+        node.advance_ms(200);
+        assert_eq!(node.node.server.keyspace.stats.evicted_keys > 0, evicts);
+    }
 }
 
 #[test]
@@ -422,10 +531,35 @@ fn a_critical_process_refuses_exactly_the_requests_that_add_memory() {
         ("VSETATTR key element {}", true),
         ("VSETATTR key element \"\"", false),
         ("JSON.DEL key", false),
+        ("RENAME key longer", true),
+        ("RENAME key new", false),
+        ("SMOVE key other member", true),
+        ("FT.ALIASADD alias index", true),
     ] {
         let reply = node.ask(request);
         assert_eq!(reply.contains("OOM"), is_refused, "{request}: {reply}");
     }
+}
+
+/// The writes without the flag `denyoom` that add no memory, or at most the name of a stream's consumer.
+const ADD_NOTHING: &str = "ardel ardelrange arseek bless|clear blmpop blpop brpop bzmpop bzpopmax bzpopmin \
+    cache.invalidate cache.purge cache.release cf.compact cf.del cluster|flushslot del delex delifeq flushall flushdb \
+    ft.aliasdel ft.dictdel ft.drop ft.dropindex ft.sugdel function|delete function|flush getdel hdel hgetdel hpersist \
+    json.arrpop json.arrtrim json.clear json.del json.forget json.numincrby json.nummultby json.numpowby lmpop lpop \
+    lrem ltrim migrate move persist rpop spersist spop srem swapdb trimslots ts.del ts.deleterule unlink vrem xack \
+    xackdel xautoclaim xcfgset xdel xdelex xgroup|delconsumer xgroup|destroy xgroup|setid xtrim zmpop zpopmax zpopmin \
+    zrem zremrangebylex zremrangebyrank zremrangebyscore";
+
+#[test]
+fn every_write_declares_whether_it_adds_memory() {
+    let node = TestNode::new(&[]);
+    let undeclared = node.node.server.commands.iter().map(|(_, entry)| entry).filter(|entry| {
+        let info = entry.info();
+        info.flags.has(Flags::WRITE) && !info.flags.has(Flags::DENYOOM) && info.growth.is_none() && !info.is_internal
+    });
+    let mut names: Vec<&str> = undeclared.map(|entry| entry.full_name.as_str()).collect();
+    names.sort_unstable();
+    assert_eq!(names.join(" "), ADD_NOTHING);
 }
 
 #[test]

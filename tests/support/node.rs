@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use russet_core::base::disk::{self, Disk, MemoryDisk};
 use russet_core::base::job::{Breathe, Job, Progress, Sleep, Wait, Wake};
-use russet_core::base::{Host, MonoTime, Now, ProcessFacts, ProgramEnd, Slack};
+use russet_core::base::{Host, KernelCharges, MonoTime, Now, ProcessFacts, ProgramEnd, Slack};
 use russet_core::config::{Config, Directive, Origin};
 use russet_node::Node;
 use russet_server::state::Identity;
@@ -55,6 +55,10 @@ pub struct TestHost {
     /// The allocator's pages that hold no allocation.
     pub unused_page_bytes: Rc<Cell<usize>>,
     pub socket_bytes: Rc<Cell<usize>>,
+    /// What the cgroup is charged for besides the anonymous memory and `socket_bytes`.
+    pub kernel_bytes: Rc<Cell<usize>>,
+    /// The bytes that wait in each client's socket.
+    pub unread_bytes: Rc<Cell<usize>>,
     /// What the next job calls to yield its CPU.
     pub next_breathe: Rc<RefCell<Option<Breathe>>>,
 }
@@ -103,8 +107,13 @@ impl Host for TestHost {
         Slack::new(self.gap_bytes.get(), self.unused_page_bytes.get())
     }
 
-    fn socket_memory(&mut self, _limit: usize) -> usize {
-        self.socket_bytes.get()
+    fn kernel_charges(&mut self, _limit: usize) -> KernelCharges {
+        let socket_bytes = self.socket_bytes.get();
+        KernelCharges { bytes: (socket_bytes + self.kernel_bytes.get()) as isize, socket_bytes }
+    }
+
+    fn unread_socket_bytes(&self, _fd: i64) -> usize {
+        self.unread_bytes.get()
     }
 
     fn sleep_us(&mut self, us: u64) {

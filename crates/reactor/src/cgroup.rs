@@ -3,16 +3,23 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::base::KernelCharges;
+
 /// cgroup v1 reports "no limit" as a value close to the largest integer. Values from this one up count as unlimited.
 const UNLIMITED_MIN: u64 = 1 << 62;
+
+/// The fields of version 2's `memory.stat` that the kernel cannot reclaim without swap. The files of a tmpfs count as
+/// shared memory.
+const UNRECLAIMABLE: [&str; 8] =
+    ["anon", "shmem", "sock", "kernel_stack", "pagetables", "percpu", "vmalloc", "slab_unreclaimable"];
 
 /// The memory limit of the process's cgroup.
 #[derive(Default)]
 pub(super) struct Cgroup {
     /// The lowest limit of the cgroup and its ancestors.
     pub(super) limit: Option<usize>,
-    /// The cgroup's `memory.stat`, if socket buffers count toward the limit. Version 1 accounts for them separately.
-    socket_stat: Option<PathBuf>,
+    /// The cgroup's `memory.stat` in version 2. Version 1 accounts for socket buffers separately.
+    unified_stat: Option<PathBuf>,
 }
 
 /// The memory that new processes can take without swapping: the host's, or less within a cgroup's limit. None on
@@ -66,12 +73,28 @@ impl Cgroup {
         Some(limited.min_by_key(|cgroup| cgroup.limit).unwrap_or_default())
     }
 
-    /// The bytes of socket buffers that exceed the gap between `process_limit` and the cgroup's limit. Only this excess
-    /// counts, because the cgroup may contain other processes, whose sockets must not count toward this process's own
-    /// limit.
-    pub(super) fn socket_bytes(&self, process_limit: usize, read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
-        let bytes = usize::try_from(statistic(&read(self.socket_stat.as_ref()?)?, "sock")?).ok()?;
-        Some(bytes.saturating_sub(self.limit?.saturating_sub(process_limit)))
+    /// What the cgroup is charged for besides the process's anonymous memory. Only the part that exceeds the gap
+    /// between `process_limit` and the cgroup's limit counts, because the operator has left that gap for other processes.
+    /// None if the reading fails.
+    pub(super) fn charges(
+        &self,
+        process_limit: usize,
+        anonymous_bytes: impl FnOnce() -> usize,
+        read: impl Fn(&Path) -> Option<String>,
+    ) -> Option<KernelCharges> {
+        let Some(path) = &self.unified_stat else { return Some(KernelCharges::default()) };
+        let stat = read(path)?;
+        let gap_bytes = self.limit?.saturating_sub(process_limit);
+        let anonymous_bytes = anonymous_bytes();
+        let mut charged_bytes = usize::try_from(unreclaimable_bytes(&stat)).ok()?;
+        if gap_bytes > 0 {
+            charged_bytes = charged_bytes.saturating_sub(gap_bytes).max(anonymous_bytes);
+        }
+        let socket_bytes = usize::try_from(statistic(&stat, "sock")?).ok()?;
+        Some(KernelCharges {
+            bytes: charged_bytes.checked_signed_diff(anonymous_bytes)?,
+            socket_bytes: socket_bytes.saturating_sub(gap_bytes),
+        })
     }
 }
 
@@ -125,15 +148,14 @@ impl Mount {
             numbers("memory.limit_in_bytes").collect()
         };
         let limit = limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min()?;
-        let socket_stat = if self.is_unified { stat_path } else { None };
-        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat })
+        let unified_stat = if self.is_unified { stat_path } else { None };
+        Some(Cgroup { limit: Some(limit.try_into().ok()?), unified_stat })
     }
 
     /// The least room in the cgroup in `directory` and in its ancestors, which are also charged for other children.
     fn free_bytes(&self, directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let own_limit = self.limited_cgroup(directory, &read)?.limit?;
-        // Without swap, the kernel cannot reclaim these. The files of a tmpfs count as shared memory.
-        let fields: &[&str] = if self.is_unified { &["anon", "shmem", "sock"] } else { &["total_rss", "total_shmem"] };
+        let fields: &[&str] = if self.is_unified { &UNRECLAIMABLE } else { &["total_rss", "total_shmem"] };
         let room = |path: &Path| {
             // In version 1, a lower limit belongs to an ancestor that does not limit its children.
             let limit = self.limited_cgroup(path, &read)?.limit.filter(|limit| *limit >= own_limit)?;
@@ -143,6 +165,15 @@ impl Mount {
         };
         directory.ancestors().take_while(|path| path.starts_with(&self.point)).filter_map(room).min()
     }
+}
+
+/// The memory of a cgroup of version 2 that the kernel cannot reclaim.
+fn unreclaimable_bytes(stat: &str) -> u64 {
+    let field = |name| statistic(stat, name).unwrap_or(0);
+    // An open socket pins an inode and a directory entry, which count as reclaimable, and are smaller than its other
+    // structures. The rest of that field belongs to cached files, and can take all free memory.
+    let pinned_bytes = field("slab_reclaimable").min(field("slab_unreclaimable"));
+    UNRECLAIMABLE.into_iter().map(field).fold(pinned_bytes, u64::saturating_add)
 }
 
 /// A path as mountinfo writes it.
@@ -207,13 +238,34 @@ mod tests {
             (V2, "8000", 8000, Some(3000)),
             (V2, "8000", 6000, Some(1000)),
             (V2, "8000", 4000, Some(0)),
-            (V2, "max", 4000, None),
-            (V1, "8000", 8000, None),
+            (V2, "max", 4000, Some(0)),
+            (V1, "8000", 8000, Some(0)),
         ] {
             let stat = "sock_throttled 7\nsock 3000\nhierarchical_memory_limit 8000\n";
             let files = [("/sys/fs/cgroup/memory.max", max), ("/sys/fs/cgroup/memory.stat", stat)];
             let read = reader("4:memory:/\n0::/app\n", mounts, &files);
-            assert_eq!(Cgroup::find(&read).expect("a cgroup").socket_bytes(process_limit, &read), bytes);
+            let charges = Cgroup::find(&read).expect("a cgroup").charges(process_limit, || 0, &read);
+            assert_eq!(charges.map(|charges| charges.socket_bytes), bytes);
+        }
+    }
+
+    #[test]
+    fn version_2_charges_all_that_it_cannot_reclaim() {
+        let sockets = "anon 5000\nfile 900\nsock 100\nslab_unreclaimable 600\nslab_reclaimable 200\npagetables 50\n";
+        let cached_files = "anon 5000\nfile 2000\nslab_unreclaimable 10\nslab_reclaimable 900\n";
+        for (stat, process_limit, anonymous_bytes, bytes) in [
+            (sockets, 8000, 5000, 950),
+            (sockets, 7500, 5000, 450),
+            (sockets, 6000, 5000, 0),
+            (cached_files, 8000, 5000, 20),
+            (cached_files, 8000, 5300, -280),
+            ("anon 5000\nfile 700\nshmem 700\n", 8000, 4000, 1700),
+        ] {
+            let stat = format!("{stat}sock 0\n");
+            let files = [("/sys/fs/cgroup/memory.max", "8000"), ("/sys/fs/cgroup/memory.stat", &stat)];
+            let read = reader("0::/\n", V2, &files);
+            let charges = Cgroup::find(&read).expect("a cgroup").charges(process_limit, || anonymous_bytes, &read);
+            assert_eq!(charges.map(|charges| charges.bytes), Some(bytes), "{stat}");
         }
     }
 

@@ -14,7 +14,7 @@ use std::{fs, io};
 
 use crate::base::disk::{Disk, Readers, reason};
 use crate::base::job::{Breathe, CpuClock, Job, Sleep, Wake};
-use crate::base::{Host, ProcessFacts, ProgramEnd, Slack, log};
+use crate::base::{Host, KernelCharges, ProcessFacts, ProgramEnd, Slack, log};
 use crate::config::{Config, OomScoreAdj};
 use crate::http::Endpoint;
 use crate::storage::alloc;
@@ -59,6 +59,8 @@ pub struct RealHost {
     pub(super) is_replica: bool,
     /// The cgroup's state, as last read by `memory_limit`.
     pub(super) cgroup: Cgroup,
+    /// The last successful reading of its charges.
+    pub(super) charges: KernelCharges,
 }
 
 /// The reply to CONFIG SET if the port cannot be used.
@@ -112,6 +114,7 @@ impl RealHost {
             programs: Vec::new(),
             is_replica: false,
             cgroup: Cgroup::default(),
+            charges: KernelCharges::default(),
         })
     }
 }
@@ -215,8 +218,16 @@ impl Host for RealHost {
         alloc::slack()
     }
 
-    fn socket_memory(&mut self, limit: usize) -> usize {
-        self.cgroup.socket_bytes(limit, sys::read_kernel_file).unwrap_or(0)
+    fn kernel_charges(&mut self, limit: usize) -> KernelCharges {
+        // A reading fails without a free descriptor, which is when the connections take the most memory.
+        if let Some(charges) = self.cgroup.charges(limit, sys::anonymous_bytes, sys::read_kernel_file) {
+            self.charges = charges;
+        }
+        self.charges
+    }
+
+    fn unread_socket_bytes(&self, fd: i64) -> usize {
+        sys::unread_bytes(fd as i32)
     }
 
     fn cpu_count(&self) -> usize {

@@ -64,21 +64,13 @@ mod linux {
         unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, length) };
     }
 
-    /// Ends the automatic growth of a socket's receive buffer, unless it exceeds `bytes_max` already. Shrinking a buffer
-    /// would drop the bytes that the peer was allowed to send, and stall it for seconds.
-    pub(crate) fn freeze_receive_buffer(fd: i32, bytes_max: i32) {
-        let mut bytes: i32 = 0;
-        let mut length = size_of_val(&bytes) as libc::socklen_t;
-        // SAFETY: the pointers are to a live integer and its length.
-        let status =
-            unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, (&raw mut bytes).cast(), &mut length) };
-        if status != 0 || bytes > bytes_max {
-            return;
-        }
-        // The kernel doubles the requested size.
-        let requested = bytes / 2;
+    /// Suspends or resumes the automatic growth of a socket's receive buffer. Has no effect before Linux 5.14.
+    pub(crate) fn freeze_receive_buffer(fd: i32, is_frozen: bool) {
+        const SOCK_RCVBUF_LOCK: i32 = 2;
+        let locks = if is_frozen { SOCK_RCVBUF_LOCK } else { 0 };
+        let length = size_of_val(&locks) as libc::socklen_t;
         // SAFETY: the pointer is to a live integer of that length.
-        unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, (&raw const requested).cast(), length) };
+        unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_BUF_LOCK, (&raw const locks).cast(), length) };
     }
 
     /// Lowers this thread's share of a contended CPU. When the thread becomes runnable, it does not preempt the running
@@ -436,7 +428,7 @@ mod portable {
 
     pub(crate) fn limit_unsent(_fd: i32, _bytes: i32) {}
 
-    pub(crate) fn freeze_receive_buffer(_fd: i32, _bytes_max: i32) {}
+    pub(crate) fn freeze_receive_buffer(_fd: i32, _is_frozen: bool) {}
 
     pub(crate) fn lower_priority(_niceness: i32) {}
 

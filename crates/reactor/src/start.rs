@@ -221,6 +221,7 @@ fn start(
         programs: Vec::new(),
         is_replica: false,
         cgroup: Default::default(),
+        charges: Default::default(),
     });
     let seed = u128::from_le_bytes(seed);
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);

@@ -411,6 +411,14 @@ pub(super) fn write_to_protected_page() {
     }
 }
 
+/// The bytes that have arrived in a socket, and have not been read. Zero on failure.
+pub(super) fn unread_bytes(fd: i32) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the request writes one integer, to which the pointer refers.
+    unsafe { libc::ioctl(fd, libc::FIONREAD, &raw mut bytes) };
+    usize::try_from(bytes).unwrap_or(0)
+}
+
 /// Reads up to `count` bytes into the spare capacity of `bytes`, without clearing it first, and further bytes into `rest`.
 /// Returns the total.
 pub(super) fn read_appending(

@@ -2,6 +2,8 @@
 
 #[cfg(target_os = "linux")]
 mod blocking_save;
+#[cfg(all(target_os = "linux", not(russet_portable)))]
+mod bystanders;
 mod full_cache;
 mod io_threads;
 mod large_node;
@@ -14,7 +16,8 @@ mod reply_spill;
 mod saves;
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod squeezes;
-#[cfg(all(target_os = "linux", not(russet_portable)))]
+// On Arm, partly used slabs alone leave larger gaps.
+#[cfg(all(target_os = "linux", not(russet_portable), not(target_arch = "aarch64")))]
 mod waste;
 mod zero_copy;
 

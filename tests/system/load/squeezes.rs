@@ -65,6 +65,27 @@ fn large_values_replace_small_ones_within_the_limit() {
 }
 
 #[test]
+fn strings_replace_time_series_within_the_limit_of_a_master_and_its_replica() {
+    let master = start(&["--maxmemory-policy", "allkeys-random", "--repl-diskless-sync-delay", "0"]);
+    let replica = start(&["--replicaof", "127.0.0.1", &master.port().to_string()]);
+    let mut conn = Conn::to(&master);
+    wait_until("the replica is online", || conn.ask_inline("INFO replication").contains("state=online"));
+    let add = |id: usize| -> Vec<Vec<u8>> {
+        let command = format!("TS.ADD sensor:{id} 1 1 LABELS id {id} region r{} kind temperature", id % 20);
+        command.split(' ').map(Vec::from).collect()
+    };
+    let mut first = 0;
+    while conn.info("evicted_keys") == 0 {
+        conn.pipeline(&(first..first + 2000).map(add).collect::<Vec<_>>());
+        first += 2000;
+    }
+    write(&mut conn, &mut Rng::new(12), &["SET"], 30_000, MAXMEMORY_MB);
+    assert_eq!(conn.ask_inline("WAIT 1 0"), ":1");
+    assert_full_and_within_limit(&master);
+    assert_full_and_within_limit(&replica);
+}
+
+#[test]
 fn a_cache_far_from_its_limit_does_not_defragment_for_writers() {
     let mut rng = Rng::new(2);
     let server =
@@ -74,6 +95,16 @@ fn a_cache_far_from_its_limit_does_not_defragment_for_writers() {
     write(&mut conn, &mut rng, &["SET"], 10_000, 20);
     assert!(conn.info("allocator_frag_bytes") > 10 << 20);
     assert_eq!(conn.info("active_defrag_hits"), 0);
+}
+
+#[test]
+fn a_huge_upload_waits_for_the_eviction_of_small_keys() {
+    let server = start(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut conn = Conn::to(&server);
+    write(&mut conn, &mut Rng::new(13), &["SET"], 400, MAXMEMORY_MB);
+    conn.send_bytes(&request(&[b"SET", b"huge", &vec![b'v'; LIMIT_MB / 4 * MB]]));
+    assert_eq!(conn.line().as_deref(), Some("+OK"));
+    assert_full_and_within_limit(&server);
 }
 
 #[test]
@@ -273,24 +304,6 @@ fn the_sockets_of_a_pool_of_uploaders_stay_small() {
     assert!(peak_bytes < UPLOADER_COUNT * MB / 2, "{peak_bytes} bytes");
 }
 
-/// An unfilled buffer can consist of resident pages, which neither a purge nor an eviction would return.
-#[test]
-fn waiting_uploads_hold_no_buffers() {
-    const UPLOADER_COUNT: usize = 100;
-    for threads in ["1", "4"] {
-        let server = start(&["--io-threads", threads]);
-        let mut conn = Conn::to(&server);
-        let upload = request(&[b"SET", b"upload", &vec![b'v'; 16 * MB]]);
-        let mut pool: Vec<Conn> = (0..UPLOADER_COUNT).map(|_| Conn::to(&server)).collect();
-        for uploader in &mut pool {
-            uploader.send_bytes(&upload[..1000]);
-        }
-        wait_until("all uploads have begun", || conn.info("total_net_input_bytes") as usize >= UPLOADER_COUNT * 1000);
-        let allocated_bytes = conn.info("allocator_allocated") as usize;
-        assert!(allocated_bytes < UPLOADER_COUNT * MB / 4, "{allocated_bytes} bytes");
-    }
-}
-
 #[test]
 fn uploads_to_a_slow_shard_wait_before_the_proxy_port() {
     const OWNER: usize = 0;
@@ -319,7 +332,7 @@ fn an_unread_reply_of_the_proxy_port_holds_up_no_upload() {
 }
 
 #[test]
-fn subscribers_that_lag_are_closed_only_before_they_empty_a_tight_cache() {
+fn subscribers_that_lag_are_closed_only_if_nothing_can_be_evicted_in_a_tight_process() {
     for (limit_mb, are_closed) in [(LIMIT_MB, true), (2048, false)] {
         let server = start(&["--maxmemory-policy", "allkeys-lru", "--working-memory", "16mb"]);
         let mut conn = Conn::to(&server);
@@ -331,7 +344,8 @@ fn subscribers_that_lag_are_closed_only_before_they_empty_a_tight_cache() {
             subscriber
         };
         let _subscribers: Vec<Conn> = (0..20).map(subscribe).collect();
-        for _ in 0..200 {
+        conn.ask_inline("CONFIG SET maxmemory-policy noeviction");
+        for _ in 0..400 {
             conn.send_bytes(&request(&[b"PUBLISH", b"news", &[b'v'; 20]]).repeat(1000));
             for _ in 0..1000 {
                 conn.line().expect("an open connection");
@@ -340,7 +354,6 @@ fn subscribers_that_lag_are_closed_only_before_they_empty_a_tight_cache() {
         assert_eq!(conn.info("evicted_clients") > 0, are_closed);
         if are_closed {
             assert!(peak_anonymous_kb(&server) < LIMIT_MB * 1024, "{} KB", peak_anonymous_kb(&server));
-            assert!(conn.info("evicted_keys") < 5000, "{} keys", conn.info("evicted_keys"));
         }
     }
 }

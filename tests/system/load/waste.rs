@@ -1,42 +1,15 @@
 //! The resident memory of a server that is far from its process's limit stays close to the size of its data.
 
-use std::net::TcpStream;
-use std::process::{Command, Stdio};
-
 use russet_core::base::Rng;
 
-#[cfg(not(target_arch = "aarch64"))]
 use super::ours;
 use super::squeezes::write;
 use crate::client::Conn;
-use crate::server::{ServerProcess, free_port};
-use crate::wait::{TIMEOUT, wait_for, wait_until};
+use crate::wait::wait_until;
 
 const MB: u64 = 1 << 20;
 
-/// Starts a server whose allocator returns no unused page by itself.
-fn start_without_decay(options: &[&str]) -> (ServerProcess, Conn) {
-    let port = free_port();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_russet"));
-    command.args(["--port", &port.to_string(), "--save", "", "--disable-thp", "yes"]).args(options);
-    command.env("_RJEM_MALLOC_CONF", "dirty_decay_ms:-1").stdout(Stdio::null());
-    let process = ServerProcess::spawn(command);
-    let stream = wait_for(TIMEOUT, || TcpStream::connect(("127.0.0.1", port)));
-    (process, Conn::new(stream))
-}
-
 #[test]
-fn a_full_cache_returns_its_unused_pages() {
-    let (_process, mut conn) = start_without_decay(&["--maxmemory", "120mb", "--maxmemory-policy", "allkeys-random"]);
-    write(&mut conn, &mut Rng::new(1), &["SET"], 100_000, 130);
-    assert_eq!(conn.ask_inline("CONFIG SET maxmemory 100mb"), "+OK");
-    wait_until("the keys are evicted", || conn.info("used_memory") < 102 * MB);
-    // This field includes the allocator's metadata.
-    wait_until("the pages are purged", || conn.info("allocator_rss_bytes") < 12 * MB);
-}
-
-#[test]
-#[cfg(not(target_arch = "aarch64"))] // Its partly used slabs alone leave larger gaps.
 fn a_full_cache_closes_gaps_of_less_than_a_tenth() {
     let server = ours(&["--maxmemory", "200mb", "--maxmemory-policy", "allkeys-random", "--activedefrag", "no"]);
     let mut conn = Conn::to(&server);
@@ -50,7 +23,6 @@ fn a_full_cache_closes_gaps_of_less_than_a_tenth() {
 }
 
 #[test]
-#[cfg(not(target_arch = "aarch64"))] // As above.
 fn the_gaps_that_compression_leaves_are_closed() {
     let server = ours(&[]);
     let mut conn = Conn::to(&server);

@@ -9,6 +9,16 @@ use std::sync::Arc;
 use super::disk::{Disk, Readers};
 use super::job::{Breathe, CpuClock, Job, Sleep, Wake};
 
+/// The difference between the memory that a cgroup cannot reclaim and the process's anonymous memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KernelCharges {
+    /// Socket buffers, the kernel's own structures, files in memory, and other processes. It also corrects the kernel's
+    /// estimate of the anonymous memory, and so can be negative.
+    pub bytes: isize,
+    /// The part of `bytes` that socket buffers take.
+    pub socket_bytes: usize,
+}
+
 /// Facts about the process, for INFO.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProcessFacts {
@@ -106,8 +116,13 @@ pub trait Host {
         Slack::default()
     }
 
-    /// Bytes of the kernel's socket buffers that count toward the process's memory limit, which is `limit` bytes.
-    fn socket_memory(&mut self, _limit: usize) -> usize {
+    /// What counts toward the process's memory limit, which is `limit` bytes, besides its anonymous memory.
+    fn kernel_charges(&mut self, _limit: usize) -> KernelCharges {
+        KernelCharges::default()
+    }
+
+    /// The bytes that have arrived in a socket, and have not been read.
+    fn unread_socket_bytes(&self, _fd: i64) -> usize {
         0
     }
 

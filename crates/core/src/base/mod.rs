@@ -47,7 +47,7 @@ pub use contain::contain_panic;
 pub use cpu_list::parse_cpu_list;
 pub use disk_budget::{Content, DiskBudget, SpillBudget};
 pub use hash::{HashSeed, KeyHasher, KeyOrder, SLOT_BITS};
-pub use host::{Host, ProcessFacts, ProgramEnd, Slack};
+pub use host::{Host, KernelCharges, ProcessFacts, ProgramEnd, Slack};
 pub use link::{LinkEnd, LinkId, LinkOwner, concerns_one_connection};
 pub use log_limit::{CallSite, LogLimiter, set_log_filter};
 pub use long_double::LongDouble;

@@ -520,7 +520,7 @@ directives! {
         "cluster-allow-reads-when-down" => cluster_allow_reads_when_down: bool = false, MODIFIABLE;
         /// Serve sharded channels while the cluster is down.
         "cluster-allow-pubsubshard-when-down" => cluster_allow_pubsubshard_when_down: bool = true, MODIFIABLE;
-        /// Maximum send buffer size of a cluster bus link (0 is no limit).
+        /// Maximum send buffer size of a cluster bus link (0 is the memory that the process has left).
         "cluster-link-sendbuf-limit" => cluster_link_sendbuf_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// IP address that the node announces.
         "cluster-announce-ip" => cluster_announce_ip: Text = Text::default(), MODIFIABLE, Shape::Text(check::announced_ip);

@@ -56,6 +56,10 @@ pub trait LongReply: Debug {
 /// The approximate number of bytes of a long reply that are generated at a time.
 pub const SLICE_BYTES: usize = 16 * 1024;
 
+/// From this length on, `reserve_piece` enlarges a queue by an eighth to a quarter, in one of `GROWTH_STEPS` steps.
+const STAGGERED_PIECES_MIN: usize = 4096;
+const GROWTH_STEPS: usize = 16;
+
 #[derive(Debug)]
 enum Piece {
     Bytes(Vec<u8>),
@@ -325,6 +329,16 @@ impl Output {
         self.seal();
         self.queued += blob.len();
         self.pieces.push_back(Piece::Blob(OutputString::new(blob)));
+    }
+
+    /// Makes room for another shared message. The queues of lagging subscribers would otherwise all double at the same
+    /// message, which could exhaust the memory at once. Outputs with different values of `stagger` grow differently.
+    pub fn reserve_piece(&mut self, stagger: usize) {
+        let len = self.pieces.len();
+        if len == self.pieces.capacity() && len >= STAGGERED_PIECES_MIN {
+            let eighth = len / 8;
+            self.pieces.reserve_exact(eighth + eighth * (stagger % GROWTH_STEPS) / GROWTH_STEPS);
+        }
     }
 
     /// Appends a long buffer without copying it.

@@ -124,23 +124,12 @@ impl Incoming {
         self.update_excluded_bytes();
     }
 
-    /// Frees the unfilled capacity until the next read. The allocator may have taken it from pages that are resident.
-    pub fn release_spare(&mut self) {
-        self.bytes.truncate(self.filled);
-        self.bytes.shrink_to_fit();
-        self.update_excluded_bytes();
-    }
-
     /// Ensures capacity for the next read of the argument, and returns the maximum size of that read.
     fn reserve(&mut self) -> usize {
         let missing = self.argument_len.saturating_sub(self.filled);
-        if self.filled == self.bytes.capacity() {
-            if self.filled < FIRST_MAX {
-                self.bytes.reserve_exact(missing.min(FIRST_MAX - self.filled));
-            } else if self.bytes.try_reserve_exact(missing).is_err() {
-                // The full size cannot be allocated, so the buffer doubles: the remaining bytes may never arrive.
-                self.bytes.reserve_exact(missing.min(self.filled));
-            }
+        // If the full size cannot be allocated, the buffer doubles instead: the remaining bytes may never arrive.
+        if self.filled == self.bytes.capacity() && self.bytes.try_reserve_exact(missing).is_err() {
+            self.bytes.reserve_exact(missing.min(self.filled));
         }
         missing.min(SPACE_MAX).min(self.bytes.capacity().saturating_sub(self.filled))
     }
@@ -214,26 +203,6 @@ mod tests {
         });
         assert_eq!((incoming.len(), incoming.missing()), (5, 99_995));
         assert!(incoming.bytes.starts_with(b"abxxx"));
-    }
-
-    #[test]
-    fn an_argument_continues_after_its_spare_capacity_was_released() {
-        for beginning in [&b""[..], b"abc"] {
-            let mut incoming = Incoming::new(beginning, 3 * FIRST_MAX + LINE_END);
-            incoming.release_spare();
-            assert_eq!((incoming.bytes.capacity(), incoming.excluded_bytes), (beginning.len(), 0));
-            incoming.reserve();
-            assert_eq!(incoming.bytes.capacity(), FIRST_MAX);
-            while incoming.missing() > 0 {
-                let _ = incoming.read(|space| {
-                    space.fill(b'x');
-                    Ok::<_, ()>(space.len())
-                });
-            }
-            let (bytes, _) = incoming.into_bytes();
-            assert!(bytes.starts_with(beginning) && bytes[beginning.len()..].iter().all(|&byte| byte == b'x'));
-            assert_eq!(bytes.len(), 3 * FIRST_MAX);
-        }
     }
 
     #[test]

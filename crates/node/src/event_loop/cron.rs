@@ -27,7 +27,7 @@ const EXPIRE_SLICE_KEYS: usize = 64;
 /// The event loop's timeout has millisecond resolution. If clients wait for a deadline that is closer than this, the
 /// loop polls without sleeping.
 const SLEEP_US_MIN: u64 = 500;
-/// The polling interval, in microseconds, while clients wait for lazy freeing or for a backlog to drain.
+/// The polling interval, in microseconds, while clients wait for memory.
 const MEMORY_POLL_US: u64 = 200;
 /// A snapshot yields to requests. After this many microseconds without a request, it checks whether it can continue.
 const SNAPSHOT_IDLE_US: u64 = 1000;
@@ -88,8 +88,7 @@ impl Node {
         // A client that has been unblocked after waiting for the disk resumes in the next turn.
         let has_more = server.overload.users.has_runnable()
             || !server.pending_writes.is_empty()
-            || !server.waiters.unblocked.is_empty()
-            || uploads::may_admit(server);
+            || !server.waiters.unblocked.is_empty();
         if has_more || self.is_script_parked() || replica::has_more(server) || server.sliced_replies.runnable() > 0 {
             return 0;
         }
@@ -159,7 +158,7 @@ impl Node {
             let left = until.since(now);
             wait = wait.min(if left < SLEEP_US_MIN { 0 } else { left });
         }
-        if !server.waiters.awaiting_freed.is_empty() || server.memory.delays_writers() {
+        if !server.waiters.awaiting_freed.is_empty() || server.memory.delays_writers() || uploads::has_waiting(server) {
             wait = wait.min(MEMORY_POLL_US);
         }
         if server.memory.eviction.left_over > 0 {

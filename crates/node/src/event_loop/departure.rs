@@ -7,7 +7,6 @@ use super::request_class::{self, Class};
 use crate::dispatch::{backpressure, memory, transaction, unblock};
 use crate::pubsub::Kind;
 use crate::service::commit;
-use crate::service::memory::uploads;
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::import;
 use crate::state::client::tracking;
@@ -68,7 +67,6 @@ impl Node {
         }
         unblock::forget_blocked(server, id);
         transaction::discard(server, index);
-        uploads::end(server, index);
         tracking::leave(server, id);
         memory::forget_memory(&mut server.clients, &mut server.memory.client_memory, id);
         let event = master::forget(&mut ReplicationContext::of(server), id);

@@ -110,11 +110,24 @@ impl Node {
     #[inline(never)]
     pub fn receive(&mut self, index: ClientIndex, bytes: &[u8]) {
         let Some(client) = self.server.clients.at(index) else { return };
-        if (self.server.overload.is_scheduling || client.flags.has(RESCHEDULED)) && self.must_queue(index) {
+        if (self.server.overload.is_scheduling || client.flags.has(RESCHEDULED))
+            && self.must_queue(index)
+            && !self.begins_upload(index, bytes)
+        {
             self.queue_input(index, bytes);
         } else {
             self.execute_input(index, bytes);
         }
+    }
+
+    /// Are these bytes only the start of a request with a long argument? It joins the queue once it is complete. If its
+    /// start waited there, later requests would overtake its rest.
+    fn begins_upload(&mut self, index: ClientIndex, bytes: &[u8]) -> bool {
+        let has_no_input =
+            self.server.clients.get_at(index).is_some_and(|client| client.partial.is_none() && client.queued.is_none());
+        let limits = self.limits(index);
+        self.scheduler.parser.reset();
+        has_no_input && matches!(self.scheduler.parser.parse(bytes, limits), Ok(Status::Big { .. }))
     }
 
     /// Executes bytes that do not continue a long argument.
@@ -671,6 +684,7 @@ impl Node {
         partial.bigs.push(Shared::new(bytes));
         partial.parser.big_done();
         partial.buf.extend_from_slice(&rest);
+        uploads::handle_argument(&mut self.server, index);
         if !self.must_queue(index) {
             self.resume(index);
         } else if let Some(client) = self.server.clients.at(index) {
@@ -704,7 +718,7 @@ impl Node {
             self.restore_partial(client_index, partial);
             return None;
         }
-        uploads::complete(&mut self.server, client_index);
+        uploads::end(&mut self.server, client_index);
         let must_stop = flow != Flow::Next || self.must_stop_for_output(client_index);
         let buf = partial.buf.split_off(partial.parser.parsed());
         if buf.is_empty() {
@@ -750,13 +764,13 @@ impl Node {
         }
         self.enforce_query_limit(index);
         let server = &mut self.server;
-        if query > 0 {
-            uploads::handle_input(server, index);
-        }
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {
             memory::count_sender(server, index);
         } else if had_input || server.memory.is_gated && has_state {
             server.clients.recount(index);
+        }
+        if query > 0 {
+            uploads::handle_input(server, index);
         }
         if flags.has(EXAMINED) && self.look_ahead(index) {
             self.resume(index);

@@ -1,6 +1,8 @@
 //! Queues input that cannot be executed at once, and serves the queue: the rest of long pipelines, the requests of
 //! users above their limit, and under contention all requests. `state::overload` decides the order.
 
+use std::collections::VecDeque;
+
 use super::Node;
 use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
 use super::request_class::{self, Class};
@@ -62,7 +64,7 @@ pub(super) struct Scheduler {
     /// The time until which requests that bypassed the queue have used up their share.
     urgent_due: MonoTime,
     /// Clients that accept input again.
-    readable: Vec<(ClientIndex, ClientId)>,
+    readable: VecDeque<(ClientIndex, ClientId)>,
     pub(super) parser: Parser,
 }
 
@@ -114,7 +116,7 @@ impl Node {
     /// Returns the next client whose socket may be read again after `pause_reading`.
     #[inline]
     pub fn poll_readable(&mut self) -> Option<(ClientIndex, ClientId)> {
-        self.scheduler.readable.pop()
+        self.scheduler.readable.pop_front()
     }
 
     /// The time budget, in microseconds, for the first phase of a turn, in which sockets are read.
@@ -246,12 +248,13 @@ impl Node {
             }
         }
         self.update_ticket(index);
-        let accepts_input = self.accepts_input(index);
+        let is_paused = self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::READ_PAUSED));
+        let resumes_reading = is_paused && self.accepts_input(index);
         let Some(client) = self.server.clients.at(index) else { return };
         self.server.overload.users.charge(client, self.server.now.mono);
-        if client.flags.has(ClientFlags::READ_PAUSED) && accepts_input {
+        if resumes_reading {
             client.flags = client.flags.without(ClientFlags::READ_PAUSED);
-            self.scheduler.readable.push((index, client.id));
+            self.scheduler.readable.push_back((index, client.id));
         }
         if client.flags.has(ClientFlags::EOF) {
             self.close_if_finished(index);
@@ -371,7 +374,8 @@ impl Node {
         MonoTime(self.server.clock_us)
     }
 
-    fn accepts_input(&self, index: ClientIndex) -> bool {
+    /// May the client's socket be read? An upload that must wait for memory is queued for that.
+    fn accepts_input(&mut self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.get_at(index) else { return true };
         let is_shedding = self.is_shedding_load();
         // A client can send faster than its postponed requests are executed or forwarded. Reading can stop safely
@@ -386,10 +390,10 @@ impl Node {
             })
         };
         !client.flags.has(ClientFlags::DELAYED)
-            && !uploads::must_wait(&self.server, client)
             && !is_ahead
             && client.queued_bytes() <= read_ahead_bytes(is_shedding)
             && (!client.flags.has(ClientFlags::INPUT_LEFT) || is_shedding)
+            && !uploads::postpone_if_needed(&mut self.server, index)
     }
 }
 

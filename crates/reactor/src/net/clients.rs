@@ -40,8 +40,6 @@ const FAN_OUT_MIN: usize = 32;
 /// The limit on unsent bytes in a paused client's socket. By default the kernel buffers up to 4 MB, and charges them to
 /// the container.
 const PAUSED_UNSENT_MAX: i32 = 128 * 1024;
-/// The largest receive buffer that can be frozen. By default, Linux lets no program request much more.
-const FROZEN_BUFFER_MAX: i32 = 400 * 1024;
 /// After a failed write, a client with one of these flags is closed without reading the rest of its requests.
 pub(super) const NOT_DRAINED: ClientFlags = ClientFlags::PEER.or(ClientFlags::CLOSING).or(ClientFlags::EOF);
 
@@ -120,15 +118,22 @@ impl MainLoop {
     }
 
     /// Reads a connection. If the read ends within a long argument, the argument's next part is read without another
-    /// poll.
+    /// poll. So is all of its rest, if that has arrived.
     fn read(&mut self, index: ClientIndex) {
         if !self.read_once(index) {
             return;
         }
         let is_in_argument = self.node.awaits_argument(index);
-        if !is_in_argument || self.node.is_turn_spent() || self.read_once(index) {
-            self.read_later(index);
+        if is_in_argument && !self.node.is_turn_spent() && !self.read_once(index) {
+            return;
         }
+        let arrived_end = uploads::arrived_end(&self.node.server, index);
+        while self.node.server.clients.get_at(index).is_some_and(|client| client.net_input_bytes < arrived_end) {
+            if !self.read_once(index) {
+                return;
+            }
+        }
+        self.read_later(index);
     }
 
     /// Reads a connection once. Returns true if it must be read again without a new event. Short reads are batched
@@ -321,17 +326,20 @@ impl MainLoop {
         }
     }
 
-    /// Like `Node::pause_reading`. Also keeps the socket from growing if the client waits for memory, because the kernel
+    /// Like `Node::pause_reading`. Also keeps the socket from growing while the client may wait for memory, because the kernel
     /// charges the waiting input to the container.
     pub(super) fn pause_reading(&mut self, index: ClientIndex) -> bool {
-        let is_paused = self.node.pause_reading(index);
-        if is_paused
-            && let Some(client) = self.node.server.clients.get_at(index)
-            && uploads::lacks_room_in_socket(&self.node.server, client)
+        let server = &mut self.node.server;
+        let must_freeze =
+            server.clients.get_at(index).is_some_and(|client| uploads::lacks_room_in_socket(server, client));
+        if let Some(client) = server.clients.at(index)
+            && client.flags.has(ClientFlags::BUFFER_FROZEN) != must_freeze
         {
-            freeze_receive_buffer(client.fd as i32, FROZEN_BUFFER_MAX);
+            let flags = client.flags.without(ClientFlags::BUFFER_FROZEN);
+            client.flags = if must_freeze { flags.or(ClientFlags::BUFFER_FROZEN) } else { flags };
+            freeze_receive_buffer(client.fd as i32, must_freeze);
         }
-        is_paused
+        self.node.pause_reading(index)
     }
 
     /// Writes a client's output until the socket is full or the per-turn limit is reached. Returns true if the socket

@@ -82,6 +82,11 @@ impl Line {
         self.out.push_back(bytes);
     }
 
+    /// The unsent bytes of the oldest buffer.
+    pub(super) fn first_bytes(&self) -> usize {
+        self.out.front().map_or(0, |first| first.len() - self.sent)
+    }
+
     /// Whether any output has not been written to the socket yet.
     pub(super) fn has_unsent(&self) -> bool {
         !self.out.is_empty() || self.auth.wants_write() || self.socket.wants_write()

@@ -453,16 +453,16 @@ impl MainLoop {
     /// Sends bytes on a link. Bytes that the socket does not accept are queued.
     pub(super) fn send_on_link(&mut self, id: LinkId, bytes: Vec<u8>) {
         let Some(&place) = self.links.by_id.get(&id) else { return };
-        let limit = match id.owner {
-            LinkOwner::Bus => self.node.server.config.cluster_link_sendbuf_limit as usize,
-            _ => 0,
-        };
         let Some(link) = self.links.at(place) else { return };
         let mut line = link.line.lock();
+        let limit = match id.owner {
+            LinkOwner::Bus => self.node.server.bus_queue_bytes_max(line.first_bytes() + bytes.len()),
+            _ => usize::MAX,
+        };
         line.push(bytes);
         let queued = line.queued;
         drop(line);
-        if limit > 0 && queued > limit {
+        if queued > limit {
             log::warning(&format!("Closing a link whose output buffer exceeds its limit of {limit} bytes"));
             self.close_broken_link(place, LinkEnd::Full);
             return;

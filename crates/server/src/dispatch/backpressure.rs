@@ -3,7 +3,6 @@
 //! for a write among a paused client's requests (`event_loop::lookahead`).
 
 use crate::base::Account;
-use crate::keyspace::DbIndex;
 use crate::resp::output::spill_excess;
 use crate::spec::{CommandInfo, Flags};
 use crate::state::client::messages::BACKLOG_MIN;
@@ -88,7 +87,7 @@ pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandI
     let Some(client) = server.clients.get_at(index) else { return false };
     let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         is_write(server, info, argv)
-            && (lacks_room(server, client, info) || adds_to_backlog(server, client.db, info, argv))
+            && (lacks_room(server, client, info) || adds_to_backlog(server, client, info, argv))
     };
     let must_wait = match info.name {
         "exec" => gates::any_queued(server, index, waits),
@@ -120,22 +119,22 @@ fn is_write(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
 
 /// Must this write wait for eviction or defragmentation?
 fn lacks_room(server: &Server, client: &Client, info: &CommandInfo) -> bool {
-    if !server.memory.awaits_room {
-        return false;
-    }
-    if info.flags.has(Flags::DENYOOM.or(Flags::SCRIPT_RUNNER)) {
-        return true;
-    }
-    // A write that adds no data, such as DEL, must still not overtake an earlier write of the same user.
+    let adds_data = info.flags.has(Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
+    server.memory.awaits_room && (adds_data || follows_waiting_write(server, client))
+}
+
+/// A write that adds no data, such as DEL, must still not overtake an earlier write of the same user.
+fn follows_waiting_write(server: &Server, client: &Client) -> bool {
     let mut delayed = server.memory.delayed.iter().filter_map(|&id| server.clients.get(id));
     delayed.any(|other| other.user_index == client.user_index)
 }
 
 /// Would this write add to a backlog that is at its budget?
-fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+fn adds_to_backlog(server: &Server, client: &Client, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     if !BACKLOGGED.into_iter().any(|account| server.memory.is_delayed_by(account)) {
         return false;
     }
+    let db = client.db;
     let is_script = info.flags.has(Flags::SCRIPT_RUNNER);
     let found = info.find_keys(argv).unwrap_or_default();
     let keys = || found.iter().filter_map(|(at, _)| argv.get(*at));
@@ -151,8 +150,8 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
     // A write to a key that the snapshot has already captured adds nothing to the snapshot's backlog. It may still have
     // to wait, because the data that it adds may evict keys that are not captured yet.
     let may_evict = || {
-        script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
-            && server.memory_budget().is_exhausted(Account::Snapshots)
+        let adds_data = script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM);
+        (adds_data || follows_waiting_write(server, client)) && server.memory_budget().is_exhausted(Account::Snapshots)
     };
     memory.is_delayed_by(Account::Snapshots)
         && (is_script || !keys().all(|key| server.keyspace.is_captured(db, key)) || may_evict())

@@ -3,11 +3,12 @@
 use super::memory;
 use crate::spec::{CommandInfo, Growth};
 use crate::state::Server;
+use crate::state::pressure::Level;
 
 /// Must a server whose memory is exhausted refuse this request, although its command lacks the flag `DENYOOM`? Redis
 /// never does, and Russet does so only if such requests would otherwise get its process killed.
 pub(super) fn endangers_process(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
-    if !server.memory.pressure.is_critical {
+    if server.memory.pressure.level != Level::Critical {
         return false;
     }
     let Some(growth_of) = info.growth else { return false };

@@ -36,9 +36,6 @@ fn slice_us(tenacity: i32) -> u64 {
 /// Evictions between two readings of the clock. A preempted process still evicts at least this many keys in a slice.
 const EVICTIONS_PER_CLOCK_READ: u32 = 16;
 
-/// Evicting this many keys takes about as long as purging the allocator's unused pages.
-const PURGE_KEYS_MIN: u32 = 16;
-
 /// The lease table may cause key evictions only while it takes at most `1 / LEASE_TABLE_DIVISOR` of `maxmemory`. Beyond
 /// that, its own records are evicted.
 const LEASE_TABLE_DIVISOR: usize = 4;
@@ -189,10 +186,7 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         note_left_over(&mut server.stats, &mut server.memory.eviction, server.now.mono, NO_EXCESS);
         return Room::Coming;
     }
-    // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
-    let is_urgent =
-        request_bytes > limit / HUGE_REQUEST_DIVISOR && server.memory.pressure.lacks_headroom_for(request_bytes);
-    let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
+    let slice_us = slice_us(server.config.maxmemory_eviction_tenacity);
     let start_us = server.host.mono_us();
     // The keys of the last write are spared if it added much. If it was huge, however, evicting the new
     // value may be cheaper than evicting the others.
@@ -215,10 +209,6 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         has_timed_out: false,
     };
     let room = run.free_memory(server);
-    if is_urgent && run.evicted_count > PURGE_KEYS_MIN {
-        // Return the freed pages to the kernel before the huge request allocates its copy.
-        alloc::purge();
-    }
     let continues_later = room == Room::Coming;
     if !continues_later {
         server.keyspace.end_sparing();

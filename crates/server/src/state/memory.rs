@@ -18,7 +18,7 @@ use crate::storage::alloc;
 use crate::storage::alloc::thread_allocated_bytes;
 
 use super::paid_defrag::PaidDefrag;
-use super::pressure::{Pressure, UNLIMITED};
+use super::pressure::{Level, Pressure, UNLIMITED};
 use super::tls_sessions::TLS_SESSION_BYTES;
 use super::uploads::Uploads;
 use super::{ClientId, Server};
@@ -31,7 +31,7 @@ const ALLOWANCE_MIN: usize = 64 << 20;
 const ALLOWANCE_DIVISOR: usize = 10;
 /// The budget never falls below this, however close the process is to its limit.
 pub(crate) const BUDGET_MIN: usize = 4 << 20;
-/// Unfinished requests evict keys early once they take `1 / UNFINISHED_DIVISOR` of `working-memory`.
+/// One upload evicts keys early once it takes `1 / UNFINISHED_DIVISOR` of `working-memory`.
 const UNFINISHED_DIVISOR: usize = 4;
 /// While pauses bound the client buffers, those evict nothing below this many eighths of `working-memory`.
 const PAUSABLE_EIGHTHS: usize = 5;
@@ -55,6 +55,8 @@ const ROUNDING_DIVISOR: usize = 4;
 const SCAN_WINDOW_DIVISOR: usize = 8;
 const SCAN_WINDOW_MIN: usize = 512 << 10;
 pub(crate) const SCAN_WINDOW_MAX: usize = 8 << 20;
+/// However little memory is free, a link of the cluster bus may queue `1 / BUS_QUEUE_DIVISOR` of the margin.
+const BUS_QUEUE_DIVISOR: usize = 8;
 /// Writers do not wait for the lazy-free thread to free fewer bytes.
 const AWAITED_FREEING_MIN: usize = 2 << 20;
 
@@ -98,13 +100,10 @@ pub struct Memory {
     pub(crate) disk_full_errors: u64,
     /// Until when a failed save is retried, because spilled replies may have caused its failure.
     pub(crate) retries_save_until: MonoTime,
-    /// When `Pressure::socket_bytes` is measured again.
-    pub(crate) socket_read_due: MonoTime,
+    /// When `Pressure::charges` are measured again.
+    pub(crate) charges_read_due: MonoTime,
     /// The `total_net_output_bytes` above which socket buffers are measured without waiting for cron.
     pub(crate) probe_above_sent: u64,
-    /// When the unused pages were last measured for a purge in the background, and `Server::intake_bytes` at that time.
-    pub(crate) unused_measured_at: MonoTime,
-    pub(crate) unused_measured_intake: u64,
     /// The `Server::intake_bytes` above which the resident memory is read without waiting for cron.
     pub(crate) probe_above_intake: u64,
     /// The memory of the cluster bus without its unsent output, as cron last measured it.
@@ -347,7 +346,7 @@ impl Server {
     /// were allocated earlier. Unlike the allocator's total, it rises while a full cache replaces its keys.
     #[inline]
     pub(crate) fn intake_bytes(&self) -> u64 {
-        thread_allocated_bytes() + self.stats.total_net_input_bytes
+        thread_allocated_bytes() + self.stats.total_net_input_bytes + self.stats.total_net_repl_input_bytes
     }
 
     /// Is the lazy-free thread about to free or purge enough memory to be worth a wait?
@@ -364,7 +363,8 @@ impl Server {
     fn lacks_room_while_freeing(&self) -> bool {
         let pressure = &self.memory.pressure;
         let freeing_bytes = self.keyspace.ledger().bytes_of(Account::LazyFree);
-        pressure.is_above_target || self.persistence.loading.is_some() && pressure.lacks_headroom_for(freeing_bytes)
+        pressure.level >= Level::AboveTarget
+            || self.persistence.loading.is_some() && pressure.lacks_headroom_for(freeing_bytes)
     }
 
     /// The effective value of `working-memory`.
@@ -374,6 +374,18 @@ impl Server {
             0 => ALLOWANCE_MIN.max(self.config.maxmemory as usize / ALLOWANCE_DIVISOR),
             bytes => bytes.max(BUDGET_MIN),
         }
+    }
+
+    /// The bytes that a link of the cluster bus may have queued. `end_bytes` are those of its oldest and its newest
+    /// packet. By default, the packets between them may take as much as the process has left, so one large message never
+    /// closes a link.
+    pub fn bus_queue_bytes_max(&self, end_bytes: usize) -> usize {
+        if self.config.cluster_link_sendbuf_limit > 0 {
+            return self.config.cluster_link_sendbuf_limit as usize;
+        }
+        let pressure = &self.memory.pressure;
+        let free_bytes = pressure.headroom_beside(alloc::used_memory());
+        end_bytes + free_bytes.max(pressure.margin / BUS_QUEUE_DIVISOR)
     }
 
     /// The working memory that counts toward the data's limit, and so evicts keys.
@@ -394,8 +406,8 @@ impl Server {
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
-        // Pausing cannot bound the replies of a client with a waiting write, nor partially received or queued requests.
-        let has_large_input = self.clients.usage().unfinished > allowance / UNFINISHED_DIVISOR;
+        // Nothing bounds the replies of a client with a waiting write, the largest upload, or a queued transaction.
+        let has_large_input = self.has_large_upload() || self.clients.usage().unfinished > allowance;
         let is_unbounded = self.memory.has_unbounded_replies || has_large_input;
         // Readers are paused at half of the allowance, before their replies reach this threshold.
         let threshold = if is_unbounded { 0 } else { allowance / 8 * PAUSABLE_EIGHTHS };
@@ -416,15 +428,21 @@ impl Server {
         unpausable_bytes.saturating_sub(exemption)
     }
 
-    /// The bytes by which a full process would enter its margin when it copies large unfinished requests for the AOF or
+    /// The bytes by which a full process would enter its margin when it copies a large upload for the AOF or
     /// the replicas.
     pub(crate) fn copy_shortfall(&self) -> usize {
-        let unfinished = self.clients.usage().unfinished;
-        let is_copied = self.propagation.enabled && unfinished > self.working_allowance() / UNFINISHED_DIVISOR;
+        let is_copied = self.propagation.enabled && self.has_large_upload();
         // `allocatable` allows for the copies already.
         let Some(allocatable) = self.memory.pressure.allocatable.filter(|_| is_copied) else { return 0 };
-        let full_bytes = self.memory.data_limit + self.memory_usage().working.saturating_sub(unfinished);
-        full_bytes.saturating_sub(allocatable).min(unfinished)
+        let upload_bytes = self.largest_upload_bytes();
+        let full_bytes = self.memory.data_limit + self.memory_usage().working.saturating_sub(upload_bytes);
+        full_bytes.saturating_sub(allocatable).min(upload_bytes)
+    }
+
+    #[inline]
+    fn has_large_upload(&self) -> bool {
+        let bytes_min = self.working_allowance() / UNFINISHED_DIVISOR;
+        self.clients.usage().unfinished > bytes_min && self.largest_upload_bytes() > bytes_min
     }
 
     /// The client buffers that no pause currently bounds: unfinished requests, the replies of clients that are not

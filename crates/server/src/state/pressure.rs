@@ -1,7 +1,7 @@
 //! How close the process is to its memory limit. Every protection that depends on that limit asks `Pressure`; only
 //! `service::memory` computes it.
 
-use crate::base::Host;
+use crate::base::{Host, KernelCharges};
 use crate::storage::Headroom;
 
 /// The process is about to be killed once less than `1 / FATAL_RESERVE_DIVISOR` of its limit is left.
@@ -15,36 +15,31 @@ pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pressure {
     pub(crate) level: Level,
-    /// Is the process within one and a half margins of its limit?
-    pub(crate) is_above_target: bool,
-    /// Is the process within half a margin of a limit that is fatal?
-    pub(crate) is_critical: bool,
     /// The bytes just below the limit in which the process frees memory by force.
     pub(crate) margin: usize,
     /// The allocator's total at which the process would enter the margin below its limit. None without a limit. Between
     /// readings, the allocator's total stands in for the resident memory, because it is far cheaper to read.
     pub(crate) allocatable: Option<usize>,
-    /// The socket buffers that count toward the limit.
-    pub(crate) socket_bytes: usize,
+    /// What counts toward the limit besides the anonymous memory.
+    pub(crate) charges: KernelCharges,
     /// A reduced data limit. It is set within the margin, and lifted only well below it.
     pub(crate) data_cap: Option<usize>,
     /// `Server::copy_shortfall`. Eviction frees these bytes in advance.
     pub(crate) copy_shortfall: usize,
-    /// Is the growth of large client state refused (`service::memory::accumulation`)?
-    pub(crate) refuses_client_state: bool,
-    /// Likewise for SCRIPT LOAD.
-    pub(crate) refuses_scripts: bool,
-    /// Must the tracking table shrink to `working-memory`?
-    pub(crate) shrinks_tracking: bool,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The scale of the pressure. Each level includes the remedies of the lower ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// The process is below the margin, or has no limit.
+    /// The process is far from its limit, or has none.
     #[default]
     Low,
-    /// The process is within the margin.
-    Near,
+    /// The process is within one and a half margins of its limit.
+    AboveTarget,
+    /// The process is within the margin, and waiting has not taken it out.
+    InMargin,
+    /// The process is within half a margin of its limit.
+    Critical,
     /// The process has exceeded its limit and survived, so the limit is evidently not fatal.
     Exceeded,
 }
@@ -52,7 +47,7 @@ pub(crate) enum Level {
 impl Pressure {
     /// Was the process within the margin, or beyond it, at the last reading?
     pub(crate) fn is_near(&self) -> bool {
-        self.level != Level::Low
+        self.level >= Level::InMargin
     }
 
     /// Has the data limit been reduced?
@@ -82,7 +77,7 @@ impl Pressure {
     pub(crate) fn is_fatal(&self, host: &mut dyn Host, limit: usize) -> bool {
         self.level != Level::Exceeded
             && self.lacks_headroom_for(0)
-            && host.anonymous_memory() + self.socket_bytes + fatal_reserve(limit) > limit
+            && host.anonymous_memory().saturating_add_signed(self.charges.bytes) + fatal_reserve(limit) > limit
     }
 }
 

@@ -394,6 +394,11 @@ impl Propagation {
         PropagationOffset(self.offset + self.bytes.len() as u64)
     }
 
+    /// The length of this turn's commands.
+    pub(crate) fn gathered_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// The offset at the end of the last turn.
     pub(crate) fn ended_at(&self) -> PropagationOffset {
         PropagationOffset(self.offset)

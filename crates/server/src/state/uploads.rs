@@ -1,223 +1,123 @@
-//! Decides which *uploads* may be read. An upload is a request with a long argument, from the first byte of that
-//! argument until the request executes.
+//! Paces the growth of *uploads*: requests with a long argument, from the first byte of that argument until they
+//! execute.
 //!
-//! An upload reserves its announced size before it is read. Without room for that, it stays in its socket. The oldest
-//! upload that lacks room is *exempt*, so one of them always proceeds. A reservation evicts nothing; only the bytes that
-//! arrive do.
+//! Nothing is reserved, and only the bytes that have arrived count. Beyond their budget, those bytes may still grow, but
+//! slowly, and only while no upload completes. Fast senders then fill their sockets, and complete one after another,
+//! while slow senders hold back nobody. One upload at a time is *exempt* from that pace. The waiting clients take turns
+//! at it, so none of them starves.
 //!
-//! An upload that the proxy port has *forwarded* to another shard takes its room until that shard answers.
-//!
-//! Deliberately absent: sockets, the size of the room, and closing (`service::memory::uploads`).
+//! Deliberately absent: sockets and the budget (`service::memory::uploads`).
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use super::ClientId;
+use super::{ClientId, Server};
 use crate::base::MonoTime;
 
-/// An upload has stalled if less than `PROGRESS_BYTES` have arrived in `STALL_US`.
-const PROGRESS_BYTES: usize = 16 * 1024;
-const STALL_US: u64 = 5_000_000;
-/// How long a peak of the reservations counts as recent.
-const PEAK_US: u64 = 10_000_000;
+/// The rate at which uploads may grow beyond their budget, in addition to the bytes that completed ones release.
+const GROWTH_BYTES_PER_US: usize = 32;
+/// The growth that needs no wait after a time without growth.
+const CREDIT_BYTES_MAX: usize = 4 << 20;
+/// A turn counts as at most this long. The server was busy or had no input for the rest, and did not wait for senders.
+const TURN_US_MAX: u64 = 1000;
+/// While writers wait, no upload can complete, so time gives only `1 / DELAYED_DIVISOR` of the credit.
+const DELAYED_DIVISOR: u64 = 16;
+/// After a waiting upload has completed, others get no credit for this long, because more are likely to complete.
+const COMPLETION_US: u64 = 10_000;
+/// An exempt upload loses its turn once it lags by this much.
+const EXEMPT_LAG_US_MAX: u64 = 20_000;
+/// A further excess is forgiven, which bounds each wait.
+const DEBT_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Uploads {
-    /// By their numbers, which rise with their starts.
-    by_age: BTreeMap<u64, Upload>,
-    numbers: BTreeMap<ClientId, u64>,
-    last_number: u64,
-    /// The number of the upload that needs no room, until it ends.
-    exempt: Option<u64>,
-    /// The sum of all reservations.
-    reserved_bytes: usize,
-    /// The most bytes that were recently reserved when an upload completed, and that time.
-    peak_bytes: usize,
-    peak_at: MonoTime,
-    forwarded_bytes: usize,
-    waiting_count: usize,
-    /// The bytes that all uploads but the exempt one may reserve. None until the process has been measured.
-    room_bytes: Option<usize>,
-    /// May a waiting upload fit now?
-    has_new_room: bool,
-    /// The time of the last call of `stalled`.
-    checked_at: MonoTime,
+    /// May include clients that no longer wait.
+    pub(crate) waiting: BTreeSet<Waiter>,
+    /// The last waiter whose socket was examined. They take turns.
+    pub(crate) examined: Option<Waiter>,
+    /// The client whose upload holds the most bytes.
+    pub(crate) largest: Option<ClientId>,
+    pub(crate) exempt: Option<Exempt>,
+    /// The client that was exempt last.
+    pub(crate) last_exempt: Option<ClientId>,
+    /// The size up to which the paced bytes may grow. The exempt upload's debt can make it negative.
+    allowed_bytes: isize,
+    updated_at: MonoTime,
+    /// What is left of `COMPLETION_US`.
+    suspended_us: u64,
 }
 
-#[derive(Debug)]
-struct Upload {
-    client: ClientId,
-    /// The size of the request up to the end of its latest long argument.
-    announced_bytes: usize,
-    /// The upload waits while this is less than `announced_bytes`.
-    reserved_bytes: usize,
-    progress: Progress,
+/// An upload whose socket is not being read. The one that is closest to releasing its memory comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Waiter {
+    pub(crate) missing_bytes: usize,
+    pub(crate) client: ClientId,
 }
 
-/// When an upload had last made progress, and the bytes that had arrived then.
+/// The upload that needs no credit, and whose bytes are not paced.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
-    at: MonoTime,
-    received_bytes: usize,
+pub(crate) struct Exempt {
+    pub(crate) client: ClientId,
+    pub(crate) held_bytes: usize,
+    /// How far its sender is behind the rate `GROWTH_BYTES_PER_US`.
+    lag_us: u64,
 }
 
 impl Uploads {
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.by_age.is_empty()
+    /// Begins a client's turn to be exempt.
+    pub(crate) fn make_exempt(&mut self, client: ClientId, held_bytes: usize) {
+        self.exempt = Some(Exempt { client, held_bytes, lag_us: 0 });
+        self.last_exempt = Some(client);
     }
 
-    /// The most bytes that uploads have recently held at once.
-    pub(crate) fn recent_peak_bytes(&self, now: MonoTime) -> usize {
-        if now.since(self.peak_at) < PEAK_US { self.peak_bytes } else { 0 }
-    }
-
-    /// Does any upload wait for a reservation?
-    #[inline]
-    fn has_waiting(&self) -> bool {
-        self.waiting_count > 0
-    }
-
-    /// May `admit_waiting` admit an upload, once `set_forwarded` has been called with `forwarded_bytes`?
-    #[inline]
-    pub(crate) fn may_admit(&self, forwarded_bytes: usize) -> bool {
-        self.has_waiting() && (self.has_new_room || forwarded_bytes < self.forwarded_bytes)
-    }
-
-    /// Whether this client's upload waits for a reservation. None if it has no upload.
-    pub(crate) fn is_waiting(&self, client: ClientId) -> Option<bool> {
-        self.by_age.get(self.numbers.get(&client)?).map(Upload::is_waiting)
-    }
-
-    /// The clients whose uploads have their reservations, oldest first.
-    pub(crate) fn admitted(&self) -> impl Iterator<Item = ClientId> {
-        self.by_age.values().filter(|upload| !upload.is_waiting()).map(|upload| upload.client)
-    }
-
-    /// The clients whose admitted uploads have stalled, if others wait. Call it at least once per second.
-    pub(crate) fn stalled(&mut self, now: MonoTime) -> Vec<ClientId> {
-        // No socket was read while the server itself was blocked or frozen.
-        let was_blocked = now.since(std::mem::replace(&mut self.checked_at, now)) > STALL_US / 2;
-        if was_blocked {
-            for upload in self.by_age.values_mut() {
-                upload.progress.at = now;
+    /// Records the bytes that a client's upload holds now. While writers wait, even the exempt one uses up credit.
+    pub(crate) fn handle_input(&mut self, client: ClientId, held_bytes: usize, do_writers_wait: bool) {
+        if let Some(exempt) = self.exempt.as_mut().filter(|exempt| exempt.client == client) {
+            let added_bytes = held_bytes.saturating_sub(exempt.held_bytes);
+            exempt.lag_us = exempt.lag_us.saturating_sub((added_bytes / GROWTH_BYTES_PER_US) as u64);
+            exempt.held_bytes = held_bytes;
+            if do_writers_wait {
+                self.allowed_bytes -= added_bytes as isize;
             }
         }
-        if !self.has_waiting() {
-            return Vec::new();
-        }
-        let admitted = self.by_age.values().filter(|upload| !upload.is_waiting());
-        admitted.filter(|upload| now.since(upload.progress.at) >= STALL_US).map(|upload| upload.client).collect()
     }
 
-    pub(crate) fn set_room(&mut self, room_bytes: usize) {
-        self.has_new_room |= self.room_bytes.is_some_and(|old| room_bytes > old);
-        self.room_bytes = Some(room_bytes);
+    /// The bytes that may still be read beside `paced_bytes`.
+    pub(crate) fn credit_bytes(&self, paced_bytes: usize) -> usize {
+        (self.allowed_bytes - paced_bytes as isize).max(0) as usize
     }
 
-    pub(crate) fn set_forwarded(&mut self, forwarded_bytes: usize) {
-        self.has_new_room |= forwarded_bytes < self.forwarded_bytes;
-        self.forwarded_bytes = forwarded_bytes;
+    /// Adds the credit for the time since the last update, and ends the exemption of a slow sender.
+    pub(crate) fn advance(&mut self, now: MonoTime, paced_bytes: usize, do_writers_wait: bool) {
+        let elapsed_us = now.since(std::mem::replace(&mut self.updated_at, now)).min(TURN_US_MAX);
+        let elapsed_us = if do_writers_wait { elapsed_us / DELAYED_DIVISOR } else { elapsed_us };
+        if let Some(exempt) = self.exempt.as_mut().filter(|_| !do_writers_wait) {
+            exempt.lag_us += elapsed_us;
+        }
+        self.exempt.take_if(|exempt| exempt.lag_us > EXEMPT_LAG_US_MAX);
+        let credited_us = elapsed_us.saturating_sub(self.suspended_us);
+        self.suspended_us = self.suspended_us.saturating_sub(elapsed_us);
+        let added_bytes = credited_us as usize * GROWTH_BYTES_PER_US;
+        let credit_bytes = self.allowed_bytes + added_bytes as isize - paced_bytes as isize;
+        let credit_bytes = credit_bytes.clamp(-(DEBT_BYTES_MAX as isize), CREDIT_BYTES_MAX as isize);
+        self.allowed_bytes = paced_bytes as isize + credit_bytes;
     }
 
-    /// Records that a client has sent `received_bytes` of a request that has at least `announced_bytes`.
-    pub(crate) fn handle_input(
-        &mut self,
-        now: MonoTime,
-        client: ClientId,
-        received_bytes: usize,
-        announced_bytes: usize,
-    ) {
-        let progress = Progress { at: now, received_bytes };
-        let number = *self.numbers.entry(client).or_insert_with(|| {
-            self.last_number += 1;
-            self.last_number
-        });
-        let new = Upload { client, announced_bytes: 0, reserved_bytes: 0, progress };
-        let upload = self.by_age.entry(number).or_insert(new);
-        if received_bytes >= upload.progress.received_bytes + PROGRESS_BYTES {
-            upload.progress = progress;
-        }
-        if announced_bytes > upload.announced_bytes {
-            self.waiting_count += usize::from(!upload.is_waiting());
-            upload.announced_bytes = announced_bytes;
-            // The exemption is for the oldest waiting upload, which `admit_waiting` finds.
-            let may_be_exempt = self.waiting_count == 1;
-            self.try_admit(now, number, may_be_exempt);
-        }
+    /// Suspends the credit for time, because an upload that had waited has completed.
+    pub(crate) fn handle_completion(&mut self) {
+        self.suspended_us = COMPLETION_US;
     }
 
-    /// Restarts the measurement of a client's progress, because the server itself has held its upload back.
-    pub(crate) fn excuse(&mut self, now: MonoTime, client: ClientId) {
-        if let Some(upload) = self.numbers.get(&client).and_then(|number| self.by_age.get_mut(number)) {
-            upload.progress.at = now;
-        }
-    }
-
-    /// Ends a client's upload, if it has one, because all of it has arrived.
-    pub(crate) fn complete(&mut self, now: MonoTime, client: ClientId) {
-        let Some(upload) = self.numbers.get(&client).and_then(|number| self.by_age.get(number)) else { return };
-        // A larger reservation may never be filled, so it counts in full only when its own upload completes.
-        let concurrent_bytes = self.reserved_bytes.min(upload.reserved_bytes.saturating_mul(self.by_age.len()));
-        if concurrent_bytes >= self.recent_peak_bytes(now) {
-            self.peak_bytes = concurrent_bytes;
-            self.peak_at = now;
-        }
-        self.remove(client);
-    }
-
-    /// Ends a client's upload, if it has one.
-    pub(crate) fn remove(&mut self, client: ClientId) {
-        let Some(number) = self.numbers.remove(&client) else { return };
-        let Some(upload) = self.by_age.remove(&number) else { return };
-        self.exempt.take_if(|exempt| *exempt == number);
-        self.reserved_bytes -= upload.reserved_bytes;
-        self.waiting_count -= usize::from(upload.is_waiting());
-        self.has_new_room = true;
-    }
-
-    /// Admits the waiting uploads that fit now, oldest first. Returns their clients.
-    pub(crate) fn admit_waiting(&mut self, now: MonoTime) -> Vec<ClientId> {
-        let mut admitted = Vec::new();
-        self.has_new_room = false;
-        let waiting = self.by_age.iter().filter(|(_, upload)| upload.is_waiting());
-        let waiting: Vec<(u64, ClientId)> = waiting.map(|(&number, upload)| (number, upload.client)).collect();
-        for (number, client) in waiting {
-            let may_be_exempt = true;
-            if self.try_admit(now, number, may_be_exempt) {
-                admitted.push(client);
-            }
-        }
-        admitted
-    }
-
-    /// Reserves the announced size of a waiting upload, if there is room. Returns whether there was.
-    fn try_admit(&mut self, now: MonoTime, number: u64, may_be_exempt: bool) -> bool {
-        let exempt = self.exempt.and_then(|exempt| self.by_age.get(&exempt));
-        let used_bytes = self.reserved_bytes - exempt.map_or(0, |exempt| exempt.reserved_bytes);
-        let Some(upload) = self.by_age.get_mut(&number) else { return false };
-        let added_bytes = upload.announced_bytes - upload.reserved_bytes;
-        let room_bytes = self.room_bytes.unwrap_or(usize::MAX);
-        let fits = used_bytes + self.forwarded_bytes + added_bytes <= room_bytes;
-        // Forwarded uploads end without this node's help, so no exemption is needed to get past them.
-        let awaits_answers = self.forwarded_bytes > room_bytes;
-        if !fits && !awaits_answers && may_be_exempt && self.exempt.is_none() {
-            self.exempt = Some(number);
-            self.has_new_room = true;
-        }
-        if !fits && self.exempt != Some(number) {
-            return false;
-        }
-        upload.reserved_bytes = upload.announced_bytes;
-        upload.progress.at = now;
-        self.reserved_bytes += added_bytes;
-        self.waiting_count -= 1;
-        true
+    /// Restores the full credit, because the uploads are within their budget.
+    pub(crate) fn reset(&mut self, paced_bytes: usize) {
+        self.allowed_bytes = (paced_bytes + CREDIT_BYTES_MAX) as isize;
     }
 }
 
-impl Upload {
-    fn is_waiting(&self) -> bool {
-        self.reserved_bytes < self.announced_bytes
+impl Server {
+    /// The bytes that the largest upload holds.
+    pub(crate) fn largest_upload_bytes(&self) -> usize {
+        let largest = self.memory.uploads.largest.and_then(|id| self.clients.get(id));
+        largest.map_or(0, |client| client.usage.unfinished)
     }
 }
 
@@ -225,85 +125,49 @@ impl Upload {
 mod tests {
     use super::*;
 
-    const START: MonoTime = MonoTime(0);
+    const MB: usize = 1 << 20;
 
-    /// Begins uploads of these sizes in a room of 100 bytes. Their clients are numbered from zero.
-    fn announce(sizes: &[usize]) -> Uploads {
+    #[test]
+    fn credit_comes_from_time_and_from_completed_uploads() {
         let mut uploads = Uploads::default();
-        uploads.set_room(100);
-        for (client, &bytes) in sizes.iter().enumerate() {
-            uploads.handle_input(START, ClientId(client as u64), 0, bytes);
+        uploads.reset(10 * MB);
+        let table = [
+            // The time and the paced bytes; the credit.
+            (0, 11 * MB, 3 * MB),
+            (0, 14 * MB, 0),
+            (1000, 14 * MB, 32_000),
+            (1000, 12 * MB, 2 * MB + 32_000),
+            (1_000_000, 12 * MB, 2 * MB + 64_000),
+            (1_000_000, MB, CREDIT_BYTES_MAX),
+            (1_000_000, 500 * MB, 0),
+            (1_000_000, 498 * MB, 2 * MB - DEBT_BYTES_MAX),
+        ];
+        for (now_us, paced_bytes, credit_bytes) in table {
+            uploads.advance(MonoTime(now_us), paced_bytes, false);
+            assert_eq!(uploads.credit_bytes(paced_bytes), credit_bytes, "{paced_bytes} bytes at {now_us}");
         }
-        uploads
-    }
-
-    fn admitted(uploads: &Uploads) -> Vec<u64> {
-        uploads.admitted().map(|client| client.0).collect()
     }
 
     #[test]
-    fn the_oldest_upload_without_room_proceeds_and_leaves_the_room_to_the_others() {
-        let mut uploads = announce(&[1000, 500, 60, 60, 40]);
-        assert_eq!(admitted(&uploads), [0, 2, 4]);
-        uploads.remove(ClientId(2));
-        assert_eq!(uploads.admit_waiting(START), [ClientId(3)]);
-        uploads.remove(ClientId(0));
-        assert_eq!(uploads.admit_waiting(START), [ClientId(1)]);
-        assert!(!uploads.has_waiting());
-    }
-
-    #[test]
-    fn forwarded_uploads_take_room_until_they_are_answered() {
-        let mut uploads = announce(&[1000, 500, 500]);
-        uploads.remove(ClientId(0));
-        uploads.set_forwarded(1000);
-        assert_eq!(uploads.admit_waiting(START), []);
-        assert!(!uploads.may_admit(1000) && uploads.may_admit(0));
-        uploads.set_forwarded(0);
-        assert_eq!(uploads.admit_waiting(START), [ClientId(1)]);
-    }
-
-    #[test]
-    fn only_uploads_that_complete_raise_the_recent_peak() {
-        let mut uploads = announce(&[1000, 10, 20, 20]);
-        assert_eq!(uploads.recent_peak_bytes(START), 0);
-        uploads.complete(START, ClientId(1));
-        assert_eq!(uploads.recent_peak_bytes(START), 40);
-        uploads.remove(ClientId(0));
-        assert_eq!(uploads.recent_peak_bytes(START), 40);
-        let later = MonoTime(PEAK_US);
-        assert_eq!(uploads.recent_peak_bytes(later), 0);
-        uploads.complete(later, ClientId(2));
-        assert_eq!(uploads.recent_peak_bytes(later), 40);
-    }
-
-    #[test]
-    fn a_small_upload_does_not_hold_back_one_that_exceeds_the_room() {
-        assert_eq!(admitted(&announce(&[10, 1000])), [0, 1]);
-    }
-
-    #[test]
-    fn each_long_argument_of_a_request_needs_room_and_keeps_its_age() {
-        let mut uploads = announce(&[30, 30, 30]);
-        for client in [0, 2, 1] {
-            uploads.handle_input(START, ClientId(client), 30, 200);
+    fn only_a_fast_sender_stays_exempt() {
+        for (bytes_per_us, stays) in [(GROWTH_BYTES_PER_US, true), (GROWTH_BYTES_PER_US / 2, false)] {
+            let mut uploads = Uploads::default();
+            uploads.make_exempt(ClientId(1), 0);
+            for now_us in (0..3 * EXEMPT_LAG_US_MAX).step_by(500) {
+                uploads.handle_input(ClientId(1), now_us as usize * bytes_per_us, false);
+                uploads.advance(MonoTime(now_us), 0, false);
+            }
+            assert_eq!(uploads.exempt.is_some(), stays);
         }
-        assert_eq!(admitted(&uploads), [0]);
-        uploads.remove(ClientId(0));
-        assert_eq!(uploads.admit_waiting(START), [ClientId(1)]);
     }
 
     #[test]
-    fn only_an_admitted_upload_that_barely_grows_has_stalled() {
-        let mut uploads = announce(&[1 << 20, 50, 1 << 20]);
-        let later = MonoTime(STALL_US / 2);
-        uploads.handle_input(later, ClientId(0), PROGRESS_BYTES, 1 << 20);
-        uploads.handle_input(later, ClientId(1), 1, 50);
-        assert_eq!(uploads.stalled(later), []);
-        assert_eq!(uploads.stalled(MonoTime(STALL_US - 1)), []);
-        assert_eq!(uploads.stalled(MonoTime(STALL_US)), [ClientId(1)]);
-        uploads.excuse(later, ClientId(1));
-        assert_eq!(uploads.stalled(MonoTime(STALL_US)), []);
-        assert_eq!(uploads.stalled(MonoTime(10 * STALL_US)), [], "the server itself was blocked");
+    fn time_gives_no_credit_while_uploads_complete() {
+        let mut uploads = Uploads::default();
+        uploads.handle_completion();
+        for now_us in (0..2 * COMPLETION_US).step_by(500) {
+            uploads.advance(MonoTime(now_us), 0, false);
+            assert_eq!(uploads.credit_bytes(0) > 0, now_us > COMPLETION_US, "{now_us}");
+        }
     }
 }

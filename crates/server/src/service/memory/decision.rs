@@ -15,7 +15,7 @@
 //! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap falls only
 //! when the resident memory grows, and nothing waits for the resident size to fall.
 
-use crate::base::Slack;
+use crate::base::{KernelCharges, Slack};
 use crate::state::client::messages::BACKLOG_MIN;
 use crate::state::paid_defrag::Pages;
 use crate::state::pressure::{Level, UNLIMITED};
@@ -38,41 +38,27 @@ const SPILL_STEP_MAX: usize = 8 << 20;
 const STEP_DIVISOR: usize = 8;
 /// Beyond the limit, a pass must also be able to free `1 / EXCESS_DIVISOR` of the excess.
 const EXCESS_DIVISOR: usize = 2;
-/// During a paid pass, a probe follows at least each intake of this many bytes, so that each wait of the writers is short.
-const PAID_STEP_MAX: usize = 2 << 20;
 /// After a relief, a growth by less than `1 / GROWTH_DIVISOR` of the margin is noise, and causes no other.
 const GROWTH_DIVISOR: usize = 16;
 /// Until the next probe, data or socket buffers may take `1 / SPARE_DIVISOR` of the memory that is spare.
 const SPARE_DIVISOR: usize = 2;
 /// The spare memory of socket buffers is at least `1 / SOCKET_SPARE_DIVISOR` of the margin, which bounds their probes.
 const SOCKET_SPARE_DIVISOR: usize = 4;
-/// A full cache purges its unused pages once they take `1 / UNUSED_DIVISOR` of `maxmemory`, and `UNUSED_BYTES_MIN`.
-const UNUSED_DIVISOR: usize = 50;
-const UNUSED_BYTES_MIN: usize = 4 << 20;
-/// Within `working-memory`, it also keeps this multiple of the recent uploads, whose successors would fault the pages in
-/// again. Beyond that, a purge is worthwhile once it frees one such part.
-const UPLOADS_FACTOR: usize = 4;
-/// A large request exists this many times before the next probe: as received, and as a copy.
-const REQUEST_COPIES: usize = 2;
 
 /// The measurements and settings that a decision depends on. All sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) limit: usize,
-    /// The anonymous memory and `sockets`.
+    /// The anonymous memory and `charges`.
     pub(super) resident: usize,
-    /// The socket buffers that the kernel charges to the limit.
-    pub(super) sockets: usize,
+    pub(super) charges: KernelCharges,
     /// The allocator's total.
     pub(super) allocated: usize,
-    /// Partly received requests and queued transactions.
-    pub(super) unfinished: usize,
-    /// Will those requests be copied for the replicas or the AOF?
-    pub(super) is_propagating: bool,
-    /// `Uploads::recent_peak_bytes`.
-    pub(super) recent_uploads: usize,
-    /// `Memory::data_limit`.
-    pub(super) data_limit: usize,
+    /// The unexecuted requests of clients.
+    pub(super) input: usize,
+    /// The received bytes that are about to be copied: the largest upload, if the server has replicas or an AOF, and a
+    /// huge command of the master.
+    pub(super) copied: usize,
     /// `Server::working_allowance`.
     pub(super) allowance: usize,
     /// `Decision::relieved` of the previous probe.
@@ -82,8 +68,6 @@ pub(super) struct Reading {
     pub(super) is_defragmenting: bool,
     /// `Server::is_freeing_much`.
     pub(super) is_freeing: bool,
-    /// Has little happened since the unused pages were last measured? That measurement is most of an idle probe's cost.
-    pub(super) is_quiet: bool,
 }
 
 /// The steps of one probe, cheapest first. A purge or a spill changes the reading, so the probe then decides again.
@@ -97,14 +81,9 @@ pub(super) struct Decision {
     pub(super) background_purge_min: Option<usize>,
     pub(super) response: Response,
     pub(super) level: Level,
-    pub(super) is_above_target: bool,
-    /// See `Pressure::is_critical`.
-    pub(super) is_critical: bool,
     pub(super) margin: usize,
     /// See `Pressure::allocatable`.
     pub(super) allocatable: usize,
-    /// The memory below `high` that nothing but unfinished requests takes.
-    pub(super) upload_free_bytes: usize,
     /// The growth of a snapshot's copies until the next probe that would make the process critical.
     pub(super) snapshot_growth_max: usize,
     /// The resident size for which memory has been released, so that each excess is relieved once. Zero below `high`.
@@ -161,7 +140,7 @@ struct Marks {
 }
 
 pub(super) fn decide(reading: &Reading) -> Decision {
-    let &Reading { limit, resident, allocated, unfinished, allowance, .. } = reading;
+    let &Reading { limit, resident, allocated, allowance, .. } = reading;
     let marks = Marks::of(limit);
     let Marks { margin, target, high, critical } = marks;
     let purges_above = if reading.is_purge_due() { high } else { reading.relieved.clamp(high, critical) };
@@ -180,20 +159,13 @@ pub(super) fn decide(reading: &Reading) -> Decision {
         (Response::Relieve(relief), if relief.growth > 0 { resident } else { reading.relieved })
     };
     Decision {
-        purge_min: (reading.at_next_probe() > purges_above).then_some(margin / STEP_DIVISOR),
+        purge_min: (with_copies > purges_above).then_some(margin / STEP_DIVISOR),
         spill_bytes: if with_copies > high { with_copies - high + (high - target).min(SPILL_STEP_MAX) } else { 0 },
         background_purge_min: background_purge_min(reading, &marks),
         response,
-        level: match relieved {
-            0 => Level::Low,
-            _ if relieved <= limit => Level::Near,
-            _ => Level::Exceeded,
-        },
-        is_above_target: resident > target,
-        is_critical: resident > critical && relieved <= limit,
+        level: level(resident, relieved, &marks, limit),
         margin,
         allocatable: (allocated + high).saturating_sub(with_copies),
-        upload_free_bytes: (high + unfinished).saturating_sub(resident),
         snapshot_growth_max: if relieved > limit {
             UNLIMITED
         } else {
@@ -201,10 +173,7 @@ pub(super) fn decide(reading: &Reading) -> Decision {
         },
         relieved,
         probe_after_allocated: step,
-        probe_after_intake: match reading.is_defragmenting {
-            true => step.min(PAID_STEP_MAX),
-            false => step.max(target.saturating_sub(resident + margin)),
-        },
+        probe_after_intake: step.max(target.saturating_sub(resident + margin)),
         probe_after_sent: high.saturating_sub(resident).max(margin / SOCKET_SPARE_DIVISOR) / SPARE_DIVISOR,
     }
 }
@@ -212,7 +181,7 @@ pub(super) fn decide(reading: &Reading) -> Decision {
 /// The input of `PaidDefrag`. None if no pass is running or can be due, which saves the call of `measure`.
 pub(super) fn pages(reading: &Reading, measure: impl FnOnce() -> Slack) -> Option<Pages> {
     let marks = Marks::of(reading.limit);
-    let slack_bytes_max = reading.resident.saturating_sub(reading.allocated + reading.sockets);
+    let slack_bytes_max = reading.anonymous().saturating_sub(reading.allocated);
     let expected = reading.with_copies();
     let may_be_due = marks.is_near(expected) && expected + slack_bytes_max >= marks.high;
     if !reading.is_defragmenting && !may_be_due {
@@ -233,22 +202,26 @@ pub(super) fn pages(reading: &Reading, measure: impl FnOnce() -> Slack) -> Optio
     })
 }
 
+fn level(resident: usize, relieved: usize, marks: &Marks, limit: usize) -> Level {
+    if relieved > limit {
+        Level::Exceeded
+    } else if resident > marks.critical {
+        Level::Critical
+    } else if relieved > 0 {
+        Level::InMargin
+    } else if resident > marks.target {
+        Level::AboveTarget
+    } else {
+        Level::Low
+    }
+}
+
 fn background_purge_min(reading: &Reading, marks: &Marks) -> Option<usize> {
-    let &Reading { resident, sockets, data_limit, allowance, recent_uploads, .. } = reading;
     let step = marks.margin / STEP_DIVISOR;
-    let expected = reading.at_next_probe();
+    let expected = reading.with_copies();
     // The last step below `high` is the last chance to spare the event loop the purge.
     let purges_above = if reading.is_purge_due() { marks.target } else { marks.high - step };
-    if expected > purges_above && expected <= marks.high {
-        return Some(step);
-    }
-    // The allocator itself would keep the pages for ten seconds.
-    let unused_bytes_max = (data_limit / UNUSED_DIVISOR).max(UNUSED_BYTES_MIN);
-    let upload_bytes = (UPLOADS_FACTOR * recent_uploads).min(allowance);
-    let excess_bytes_max = unused_bytes_max.max(upload_bytes);
-    let is_excessive = data_limit > 0 && resident - sockets > data_limit.saturating_add(excess_bytes_max);
-    let purged_bytes_min = unused_bytes_max.max(upload_bytes / UPLOADS_FACTOR);
-    (is_excessive && reading.is_purge_due() && !reading.is_quiet).then_some(purged_bytes_min)
+    (expected > purges_above && expected <= marks.high).then_some(step)
 }
 
 fn relief(reading: &Reading, marks: &Marks) -> Relief {
@@ -263,8 +236,8 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
     };
     // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
     let closes_clients = resident > marks.critical && was_relieved && has_grown;
-    // Many small unfinished requests hold as much memory as one large request.
-    let client_bytes_min = if reading.unfinished > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
+    // Many small requests hold as much memory as one large request.
+    let client_bytes_min = if reading.input > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
         excess,
         client_bytes_min: closes_clients.then_some(client_bytes_min),
@@ -277,7 +250,8 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
 pub(super) fn lowered_cap(reading: &Reading, growth: usize, excess: usize, holdings: &Holdings) -> usize {
     // Paused clients' replies and full socket buffers no longer grow, so they evict nothing below `critical`.
     let spare = Marks::of(reading.limit).critical.saturating_sub(reading.resident);
-    let transient = holdings.draining + if spare > 0 { holdings.paused_replies + reading.sockets } else { 0 };
+    let stalled_bytes = holdings.paused_replies + reading.charges.socket_bytes;
+    let transient = holdings.draining + if spare > 0 { stalled_bytes } else { 0 };
     if transient >= excess {
         return holdings.data + (transient - excess).min(spare / SPARE_DIVISOR);
     }
@@ -288,18 +262,17 @@ pub(super) fn lowered_cap(reading: &Reading, growth: usize, excess: usize, holdi
 }
 
 impl Reading {
+    fn anonymous(&self) -> usize {
+        self.resident.saturating_sub_signed(self.charges.bytes)
+    }
+
     fn is_purge_due(&self) -> bool {
         self.since_purge_us >= PURGE_US
     }
 
-    /// The resident memory that the unfinished requests can cause before the next probe.
-    fn at_next_probe(&self) -> usize {
-        self.resident + REQUEST_COPIES * self.unfinished
-    }
-
-    /// The resident memory once the unfinished requests have been copied for the replicas or the AOF.
+    /// The resident memory once `copied` has been copied.
     fn with_copies(&self) -> usize {
-        self.resident + if self.is_propagating { self.unfinished } else { 0 }
+        self.resident + self.copied
     }
 }
 
@@ -329,18 +302,15 @@ mod tests {
         Reading {
             limit: 1024 * MB,
             resident: resident_mb * MB,
-            sockets: 0,
+            charges: KernelCharges::default(),
             allocated: 800 * MB,
-            unfinished: 0,
-            is_propagating: false,
-            recent_uploads: 0,
-            data_limit: 0,
+            input: 0,
+            copied: 0,
             allowance: 64 * MB,
             relieved: relieved_mb * MB,
             since_purge_us: PURGE_US,
             is_defragmenting: false,
             is_freeing: false,
-            is_quiet: false,
         }
     }
 
@@ -362,18 +332,18 @@ mod tests {
             // Resident and relieved before; the response; relieved afterwards and the level.
             (864, 0, LiftCap, 0, Level::Low),
             (865, 0, AllowGrowth(63 * MB), 0, Level::Low),
-            (929, 0, AllowGrowth(0), 0, Level::Low),
-            (960, 1000, AllowGrowth(0), 0, Level::Low),
-            (961, 0, relieve(33, None, false, 33), 961, Level::Near),
-            (965, 961, relieve(37, None, false, 0), 961, Level::Near),
-            (966, 961, relieve(38, None, false, 5), 966, Level::Near),
-            (992, 961, relieve(64, None, false, 31), 992, Level::Near),
-            (993, 961, relieve(65, Some(2), false, 32), 993, Level::Near),
-            (993, 992, relieve(65, None, false, 0), 992, Level::Near),
-            (993, 993, relieve(65, None, true, 0), 993, Level::Near),
-            (992, 1000, relieve(64, None, false, 0), 1000, Level::Near),
-            (1000, 0, relieve(72, None, false, 72), 1000, Level::Near),
-            (1024, 993, relieve(96, Some(2), true, 31), 1024, Level::Near),
+            (929, 0, AllowGrowth(0), 0, Level::AboveTarget),
+            (960, 1000, AllowGrowth(0), 0, Level::AboveTarget),
+            (961, 0, relieve(33, None, false, 33), 961, Level::InMargin),
+            (965, 961, relieve(37, None, false, 0), 961, Level::InMargin),
+            (966, 961, relieve(38, None, false, 5), 966, Level::InMargin),
+            (992, 961, relieve(64, None, false, 31), 992, Level::InMargin),
+            (993, 961, relieve(65, Some(2), false, 32), 993, Level::Critical),
+            (993, 992, relieve(65, None, false, 0), 992, Level::Critical),
+            (993, 993, relieve(65, None, true, 0), 993, Level::Critical),
+            (992, 1000, relieve(64, None, false, 0), 1000, Level::InMargin),
+            (1000, 0, relieve(72, None, false, 72), 1000, Level::Critical),
+            (1024, 993, relieve(96, Some(2), true, 31), 1024, Level::Critical),
             (1025, 993, relieve(97, Some(2), true, 32), 1025, Level::Exceeded),
             (970, 1025, relieve(42, None, false, 0), 1025, Level::Exceeded),
         ];
@@ -415,9 +385,9 @@ mod tests {
     }
 
     #[test]
-    fn small_clients_are_closed_only_if_unfinished_requests_exceed_the_allowance() {
-        for (unfinished_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
-            let reading = Reading { unfinished: unfinished_mb * MB, ..at(1000, 961) };
+    fn small_clients_are_closed_only_if_unexecuted_requests_exceed_the_allowance() {
+        for (input_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
+            let reading = Reading { input: input_mb * MB, ..at(1000, 961) };
             assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
         }
     }
@@ -425,7 +395,8 @@ mod tests {
     #[test]
     fn purges_and_spills_anticipate_the_copies_of_unfinished_requests() {
         let just_purged = |reading| Reading { since_purge_us: PURGE_US - 1, ..reading };
-        let receiving = |mb: usize, is_propagating| Reading { unfinished: mb * MB, is_propagating, ..at(900, 0) };
+        let receiving =
+            |mb: usize, is_copied| Reading { input: mb * MB, copied: usize::from(is_copied) * mb * MB, ..at(900, 0) };
         let table = [
             // The reading; whether the event loop purges; the spilled and the allocatable MB.
             (at(960, 0), false, 0, 800),
@@ -435,8 +406,8 @@ mod tests {
             (just_purged(at(970, 970)), false, 18, 790),
             (just_purged(at(993, 1000)), true, 41, 767),
             (receiving(30, true), false, 0, 830),
-            (receiving(31, false), true, 0, 860),
-            (receiving(61, false), true, 0, 860),
+            (receiving(31, false), false, 0, 860),
+            (receiving(61, false), false, 0, 860),
             (receiving(61, true), true, 9, 799),
         ];
         for (reading, purges, spilled, allocatable) in table {
@@ -452,7 +423,7 @@ mod tests {
         let table = [
             (at(928, 0), false),
             (at(929, 0), true),
-            (Reading { unfinished: 15 * MB, ..at(900, 0) }, true),
+            (Reading { copied: 29 * MB, ..at(900, 0) }, true),
             (just_purged(952), false),
             (just_purged(953), true),
             (at(961, 0), false),
@@ -460,38 +431,6 @@ mod tests {
         for (reading, purges) in table {
             assert_eq!(decide(&reading).background_purge_min, purges.then_some(8 * MB), "{reading:?}");
         }
-    }
-
-    #[test]
-    fn far_from_the_limit_only_a_full_cache_purges_unused_pages() {
-        let cache = |resident_mb| Reading { data_limit: 500 * MB, ..at(resident_mb, 0) };
-        let table = [
-            (at(800, 0), false),
-            (cache(510), false),
-            (cache(511), true),
-            (Reading { sockets: MB, ..cache(511) }, false),
-            (Reading { since_purge_us: 0, ..cache(511) }, false),
-        ];
-        for (reading, purges) in table {
-            assert_eq!(decide(&reading).background_purge_min, purges.then_some(10 * MB), "{reading:?}");
-        }
-    }
-
-    #[test]
-    fn a_full_cache_keeps_pages_for_large_uploads_within_its_working_memory() {
-        for (upload_mb, resident_mb, purged_mb) in
-            [(8, 532, None), (8, 533, Some(10)), (32, 564, None), (32, 565, Some(16))]
-        {
-            let reading = Reading { data_limit: 500 * MB, recent_uploads: upload_mb * MB, ..at(resident_mb, 0) };
-            assert_eq!(decide(&reading).background_purge_min, purged_mb.map(|mb| mb * MB), "{reading:?}");
-        }
-    }
-
-    #[test]
-    fn a_quiet_server_measures_its_unused_pages_only_above_the_target() {
-        let quiet = |resident_mb| Reading { data_limit: 500 * MB, is_quiet: true, ..at(resident_mb, 0) };
-        assert_eq!(decide(&quiet(600)).background_purge_min, None);
-        assert_eq!(decide(&quiet(940)).background_purge_min, Some(8 * MB));
     }
 
     #[test]

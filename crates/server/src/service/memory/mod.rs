@@ -33,7 +33,7 @@ pub fn is_due(server: &Server) -> bool {
         || server.memory.delays_writers()
         || server.memory.paid_defrag.is_running()
         || server.memory.purge.is_some()
-        || uploads::may_admit(server)
+        || uploads::has_waiting(server)
         || server.keyspace.garbage.retention.has_strings()
         || is_probe_due(server)
 }
@@ -51,12 +51,17 @@ pub fn regulate(server: &mut Server) {
     if is_probe_due(server) {
         process_limit::probe(server);
         // An upload executes no command, whose gate would evict for it.
-        if !server.memory.uploads.is_empty() {
+        if server.clients.usage().unfinished >= messages::BACKLOG_MIN {
             memory::make_room(server);
+            // Eviction has asked for another probe, which purges the freed pages.
+            if is_probe_due(server) {
+                process_limit::probe(server);
+            }
         }
     }
     room::regulate(server);
     backlog::regulate(server);
+    uploads::resume_waiting(server);
 }
 
 /// Refreshes the accounts and limits that are measured periodically, and enforces them.
@@ -83,6 +88,5 @@ pub fn cron(server: &mut Server) {
     reply_spill::cron(server);
     process_limit::probe(server);
     backlog::regulate(server);
-    uploads::cron(server);
     messages::limit_pushes(server);
 }

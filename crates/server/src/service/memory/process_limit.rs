@@ -4,22 +4,19 @@
 use std::sync::Arc;
 
 use super::decision::{self, Decision, Holdings, RELEASED_MIN, Reading, Response, decide};
-use super::{accumulation, relief, reply_spill, uploads};
+use super::{relief, reply_spill};
 use crate::base::{Account, Host, MonoTime, log};
 use crate::dispatch::defrag;
 use crate::state::Server;
-use crate::state::memory::Memory;
+use crate::state::memory::{BUDGET_MIN, Memory};
 use crate::state::pressure::{Pressure, UNLIMITED};
 use crate::storage::{alloc, purge_completely};
 
 /// The interval between two readings of the host's memory limit, which can change while the process runs in a
 /// container.
 const LIMIT_READ_US: u64 = 5_000_000;
-/// The shortest interval between two readings of the socket memory, for which the kernel sums all its statistics.
-const SOCKET_READ_US: u64 = 2000;
-/// A server is *quiet* for this long after a measurement of the unused pages, unless it takes in this many bytes.
-const QUIET_US: u64 = 1_000_000;
-const QUIET_INTAKE_MAX: u64 = 1 << 20;
+/// The shortest interval between two readings of the cgroup's charges, for which the kernel sums all its statistics.
+const CHARGES_READ_US: u64 = 2000;
 
 /// Purges the allocator's unused pages on the thread that drops it.
 struct BackgroundPurge {
@@ -87,6 +84,7 @@ pub(super) fn probe(server: &mut Server) {
 /// Measures the process. None if it has no limit, which ends all pressure, or if the measurement fails, for example
 /// without a free descriptor, which changes nothing. Only cron probes again then.
 fn read(server: &mut Server) -> Option<Reading> {
+    let upload_bytes = server.largest_upload_bytes();
     let memory = &mut server.memory;
     let now = server.now.mono;
     let has_sent_much = server.stats.total_net_output_bytes > memory.probe_above_sent;
@@ -100,40 +98,33 @@ fn read(server: &mut Server) -> Option<Reading> {
         memory.spill.configure(UNLIMITED, None);
         memory.spill.set_fatal_size(None, 0);
         server.keyspace.allow_snapshot_growth(UNLIMITED);
-        uploads::set_room(server, UNLIMITED);
         set_cap(server, None);
         return None;
     }
     let anonymous = Some(server.host.anonymous_memory()).filter(|&bytes| bytes > 0)?;
-    if has_sent_much || now >= memory.socket_read_due {
-        memory.pressure.socket_bytes = server.host.socket_memory(limit);
-        memory.socket_read_due = now.plus_us(SOCKET_READ_US);
+    if has_sent_much || now >= memory.charges_read_due {
+        memory.pressure.charges = server.host.kernel_charges(limit);
+        memory.charges_read_due = now.plus_us(CHARGES_READ_US);
     }
     let clients = server.clients.usage();
-    let sockets = memory.pressure.socket_bytes;
+    let charges = memory.pressure.charges;
     memory.has_unbounded_replies &= clients.unread >= server.clients.paused_usage().unread + RELEASED_MIN;
+    let copied_requests = if server.propagation.enabled { upload_bytes } else { 0 };
+    // Only a huge command makes a replica buffer more than `BUDGET_MIN` of its stream.
+    let stream_bytes = server.replication.master.as_ref().map_or(0, |master| master.stream.len());
     Some(Reading {
         limit,
-        resident: anonymous + sockets,
-        sockets,
+        resident: anonymous.saturating_add_signed(charges.bytes),
+        charges,
         allocated: alloc::used_memory(),
-        unfinished: clients.unfinished,
-        recent_uploads: memory.uploads.recent_peak_bytes(now),
-        is_propagating: server.propagation.enabled,
-        data_limit: memory.data_limit,
+        input: clients.input,
+        copied: copied_requests + stream_bytes.saturating_sub(BUDGET_MIN),
         relieved: memory.probe.relieved_bytes,
         since_purge_us: now.since(memory.probe.purged_at),
         is_defragmenting: memory.paid_defrag.is_running(),
         allowance: server.working_allowance(),
         is_freeing: server.is_freeing_much(),
-        is_quiet: is_quiet(server),
     })
-}
-
-fn is_quiet(server: &Server) -> bool {
-    let memory = &server.memory;
-    let intake_bytes = server.intake_bytes().abs_diff(memory.unused_measured_intake);
-    intake_bytes < QUIET_INTAKE_MAX && server.now.mono.since(memory.unused_measured_at) < QUIET_US
 }
 
 /// Passes the reading to `PaidDefrag`, and begins a pass if that is due.
@@ -154,8 +145,6 @@ fn purge_in_background(server: &mut Server, bytes_min: usize) {
     if server.memory.purge.is_some() {
         return;
     }
-    server.memory.unused_measured_at = server.now.mono;
-    server.memory.unused_measured_intake = server.intake_bytes();
     // Writers may wait for this purge, so the measurement must be the host's, which a seed replays.
     if server.host.allocator_slack().unused_bytes < bytes_min {
         return;
@@ -168,7 +157,7 @@ fn purge_in_background(server: &mut Server, bytes_min: usize) {
 
 /// Updates the reading after a purge.
 fn measure_again(reading: &mut Reading, host: &mut dyn Host) {
-    reading.resident = host.anonymous_memory() + reading.sockets;
+    reading.resident = host.anonymous_memory().saturating_add_signed(reading.charges.bytes);
     reading.allocated = alloc::used_memory();
 }
 
@@ -177,8 +166,6 @@ fn publish(server: &mut Server, reading: &Reading, decision: &Decision) {
     let intake_bytes = server.intake_bytes();
     let memory = &mut server.memory;
     memory.pressure.level = decision.level;
-    memory.pressure.is_above_target = decision.is_above_target;
-    memory.pressure.is_critical = decision.is_critical;
     memory.pressure.margin = decision.margin;
     memory.pressure.allocatable = Some(decision.allocatable);
     memory.probe.relieved_bytes = decision.relieved;
@@ -189,8 +176,6 @@ fn publish(server: &mut Server, reading: &Reading, decision: &Decision) {
     server.memory.pressure.copy_shortfall = server.copy_shortfall();
     server.memory.eviction.safe_below = server.memory.eviction.safe_below.min(server.memory.certainly_safe_bytes());
     server.keyspace.allow_snapshot_growth(decision.snapshot_growth_max);
-    uploads::set_room(server, decision.upload_free_bytes);
-    accumulation::regulate(server);
 }
 
 fn lower_cap(server: &mut Server, reading: &Reading, growth: usize, excess: usize) {

@@ -18,7 +18,7 @@ pub(super) fn apply(server: &mut Server, relief: &Relief) -> usize {
     // The kernel reports only the total socket memory. Divide it among the clients with unsent output, because their
     // full send buffers hold most of it.
     let backlogged = server.clients.iter().filter(|client| !client.out.is_empty()).count();
-    let send_buffer_bytes = (server.memory.pressure.socket_bytes / backlogged.max(1)).min(SEND_BUFFER_MAX);
+    let send_buffer_bytes = (server.memory.pressure.charges.socket_bytes / backlogged.max(1)).min(SEND_BUFFER_MAX);
 
     let excess = close_cursors(&mut server.search, relief.excess);
     let stuck = holders(server, send_buffer_bytes, |client| is_stuck(server, client));

@@ -41,7 +41,7 @@ fn fatal_size(server: &Server) -> Option<FatalSize> {
     // With half of a transaction's reserve, a transaction first refuses its final reads, which keeps its connection.
     let reserve = pressure::fatal_reserve(limit) / 2;
     (pressure.level != Level::Exceeded).then(|| FatalSize {
-        anonymous_bytes: limit.saturating_sub(reserve + pressure.socket_bytes),
+        anonymous_bytes: limit.saturating_sub(reserve).saturating_sub_signed(pressure.charges.bytes),
         read_anonymous_bytes: server.host.anonymous_memory_reader(),
     })
 }

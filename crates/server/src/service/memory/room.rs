@@ -2,7 +2,6 @@
 //! absent: that work itself (`dispatch::{memory, defrag}`), and the choice of the requests that wait
 //! (`dispatch::backpressure`).
 
-use super::uploads;
 use crate::dispatch::backpressure;
 use crate::state::Server;
 
@@ -15,7 +14,5 @@ pub(super) fn regulate(server: &mut Server) {
     server.memory.update_gate();
     if has_ended {
         backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.waiters.unblocked);
-        uploads::resume_admitted(server);
     }
-    uploads::admit_waiting(server);
 }

@@ -1,41 +1,47 @@
-//! Applies `state::uploads` to the clients: a long argument is read only when there is room for it. Called by `node`
-//! after each input.
+//! Decides whether the rest of a long argument stays in its socket, and resumes reading it. Called by `node`.
+//!
+//! An argument that has fully arrived is always read, so no later request overtakes it. Otherwise an upload waits only
+//! for its pace (`state::uploads`), or on the proxy port for its own shard.
 
-use crate::state::client::closing::{self, Holder, Shortage};
+use std::ops::Bound;
+
+use crate::resp::ArgAt;
 use crate::state::client::messages::BACKLOG_MIN;
 use crate::state::memory::BUDGET_MIN;
-use crate::state::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use crate::state::proxy::Route;
+use crate::state::uploads::{Uploads, Waiter};
+use crate::state::{Client, ClientFlags, ClientIndex, KeyPlace, Server};
 use crate::storage::Shared;
 
-/// Uploads may reserve `1 / ROOM_DIVISOR` of the process's free memory. The rest is for their copies in the AOF and the
-/// replication log, and for the gaps that their evictions leave.
-const ROOM_DIVISOR: usize = 4;
+/// Uploads exceed their budget once the process could not hold this multiple of their bytes in addition. That memory is
+/// for their copies in the AOF and the replication log, and for the gaps that their evictions leave.
+const HEADROOM_FACTOR: usize = 3;
+/// The most sockets of waiting uploads that are examined in one turn.
+const EXAMINED_MAX: usize = 64;
 
 /// The clients whose uploads never wait. Other servers and the proxy's shared links carry the requests of many clients.
 const UNREGULATED: ClientFlags = ClientFlags::PEER.or(ClientFlags::PROXY_LINK);
 
-/// Records the progress of a client's upload, if it has one.
+/// Records the progress of a client's upload, if it has one. The client's usage must be current.
 pub fn handle_input(server: &mut Server, index: ClientIndex) {
-    let Some(client) = server.clients.at(index) else { return };
+    let Some(client) = server.clients.get_at(index) else { return };
     let has_long_argument =
         client.partial.as_ref().is_some_and(|partial| partial.big.is_some() || !partial.bigs.is_empty());
-    if !has_long_argument || server.memory.process_limit == 0 || client.flags.has(UNREGULATED) {
+    if !has_long_argument || !is_regulated(server, client) {
+        return;
+    }
+    let announced_bytes = missing_bytes(client).map_or(0, |missing_bytes| client.query_bytes() + missing_bytes);
+    if is_oversized(server, index) || can_never_fit(server, announced_bytes) {
+        discard(server, index);
         return;
     }
     let id = client.id;
-    let received_bytes = client.query_bytes();
-    // Only a long argument asks for more room. The short ones after it just count as progress.
-    let announced_bytes = missing_bytes(client).map_or(0, |missing_bytes| received_bytes + missing_bytes);
-    if is_oversized(server, index) || can_never_fit(server, announced_bytes) {
-        discard(server, index);
-        server.memory.uploads.remove(id);
-    } else {
-        server.memory.uploads.set_forwarded(server.proxy.long_request_bytes());
-        server.memory.uploads.handle_input(server.now.mono, id, received_bytes, announced_bytes);
-        if server.memory.uploads.is_waiting(id) == Some(true) {
-            release_spare(server, index);
-        }
+    let held_bytes = client.usage.unfinished;
+    if held_bytes > server.largest_upload_bytes() {
+        server.memory.uploads.largest = Some(id);
     }
+    server.memory.uploads.handle_input(id, held_bytes, server.memory.awaits_room);
+    update_credit(server);
 }
 
 /// Whether the client's current request was too large to keep, and must be refused instead of executed.
@@ -43,28 +49,38 @@ pub fn is_oversized(server: &Server, index: ClientIndex) -> bool {
     server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::OVERSIZED_REQUEST))
 }
 
-/// Ends a client's upload, because its request has been answered.
-pub fn complete(server: &mut Server, index: ClientIndex) {
-    let Some(id) = server.clients.get_at(index).map(|client| client.id) else { return };
-    server.memory.uploads.complete(server.now.mono, id);
-    end(server, index);
+/// Handles the end of a client's long argument, before its request executes. Megabytes of it may have been read since
+/// the last probe, so a write that exceeds the budget by itself waits for another.
+pub fn handle_argument(server: &mut Server, index: ClientIndex) {
+    server.clients.recount(index);
+    handle_input(server, index);
+    let held_bytes = server.clients.get_at(index).map_or(0, |client| client.usage.unfinished);
+    delay_writers_beyond_budget(server, held_bytes);
 }
 
-/// Ends a client's upload, whether or not all of it has arrived.
+/// Ends a client's upload, because its request has been answered or is invalid.
 pub fn end(server: &mut Server, index: ClientIndex) {
+    // Many uploads can complete in one turn, and their copies for the replicas and the AOF stay until its end.
+    delay_writers_beyond_budget(server, server.propagation.gathered_bytes());
     let Some(client) = server.clients.at(index) else { return };
-    client.flags = client.flags.without(ClientFlags::OVERSIZED_REQUEST);
-    server.memory.uploads.remove(client.id);
+    server.memory.uploads.exempt.take_if(|exempt| exempt.client == client.id);
+    if client.flags.has(ClientFlags::UPLOAD_WAITED) {
+        server.memory.uploads.handle_completion();
+    }
+    client.flags = client.flags.without(ClientFlags::OVERSIZED_REQUEST.or(ClientFlags::UPLOAD_WAITED));
 }
 
-/// Must the rest of this client's long argument stay in its socket?
+/// Leaves the rest of a client's long argument in its socket until `resume_waiting`, if that is necessary. Returns
+/// whether it is.
 #[inline]
-pub fn must_wait(server: &Server, client: &Client) -> bool {
-    if missing_bytes(client).is_none() {
-        return false;
+pub fn postpone_if_needed(server: &mut Server, index: ClientIndex) -> bool {
+    let Some(client) = server.clients.get_at(index) else { return false };
+    let Some(waiter) = waiter_of(client).filter(|_| must_wait(server, client)) else { return false };
+    server.memory.uploads.waiting.insert(waiter);
+    if let Some(client) = server.clients.at(index) {
+        client.flags = client.flags.or(ClientFlags::UPLOAD_WAITED);
     }
-    let memory = &server.memory;
-    memory.uploads.is_waiting(client.id).is_some_and(|lacks_reservation| lacks_reservation || memory.awaits_room)
+    true
 }
 
 /// Whether the process lacks the memory to read more behind a client's postponed request. Its buffer would double.
@@ -73,92 +89,197 @@ pub fn lacks_room_behind(server: &Server, client: &Client) -> bool {
     query_bytes >= BACKLOG_MIN && server.memory.pressure.lacks_headroom_for(query_bytes)
 }
 
-/// Whether the process lacks the memory for a large socket buffer of this client, which is not being read.
+/// Whether the process lacks the memory for a large socket buffer of this client, in which its upload may have to wait.
 pub fn lacks_room_in_socket(server: &Server, client: &Client) -> bool {
-    let memory = &server.memory;
-    let lacks_reservation = memory.uploads.is_waiting(client.id) == Some(true);
-    let socket_bytes = memory.pressure.socket_bytes;
-    let are_sockets_large = socket_bytes >= BUDGET_MIN && memory.pressure.lacks_headroom_for(socket_bytes);
-    lacks_reservation || memory.awaits_room && are_sockets_large
+    // A buffer grows while it is read, and cannot shrink, so this must precede the wait.
+    let all = server.clients.usage();
+    let others_bytes = (all.unfinished + all.missing).saturating_sub(client.usage.unfinished + client.usage.missing);
+    client.usage.missing > 0 && is_regulated(server, client) && exceeds_budget(server, others_bytes)
 }
 
-/// May the next turn resume a waiting upload?
+/// The value of `net_input_bytes` at the end of the client's long argument, if that has fully arrived, and otherwise
+/// zero. Reading up to there at once keeps later requests from overtaking it.
+pub fn arrived_end(server: &Server, index: ClientIndex) -> u64 {
+    let Some(client) = server.clients.get_at(index).filter(|client| client.queued.is_none()) else { return 0 };
+    let arrived = missing_bytes(client).filter(|&bytes| has_arrived(server, client, bytes));
+    arrived.map_or(0, |bytes| client.net_input_bytes + bytes as u64)
+}
+
+/// Does any upload wait? The event loop then polls, because time alone can end the wait.
 #[inline]
-pub fn may_admit(server: &Server) -> bool {
-    !server.memory.uploads.is_empty() && server.memory.uploads.may_admit(server.proxy.long_request_bytes())
+pub fn has_waiting(server: &Server) -> bool {
+    !server.memory.uploads.waiting.is_empty()
 }
 
-/// Sets the room from the process's free memory, which includes the bytes that uploads hold already.
-pub(super) fn set_room(server: &mut Server, free_bytes: usize) {
-    server.memory.uploads.set_room((free_bytes / ROOM_DIVISOR).max(BUDGET_MIN));
-}
-
-/// Resumes reading the uploads for which there is room now.
-pub(super) fn admit_waiting(server: &mut Server) {
-    if may_admit(server) {
-        server.memory.uploads.set_forwarded(server.proxy.long_request_bytes());
-        for id in server.memory.uploads.admit_waiting(server.now.mono) {
-            resume(server, id);
-        }
-    }
-}
-
-/// Resumes reading the uploads that have waited together with the writers.
-pub(super) fn resume_admitted(server: &mut Server) {
-    let admitted: Vec<ClientId> = server.memory.uploads.admitted().collect();
-    for id in admitted {
-        resume(server, id);
-    }
-}
-
-/// Resumes reading a client. The time for which it has waited counts neither as a stall nor toward `timeout`.
-fn resume(server: &mut Server, id: ClientId) {
-    let Some(client) = server.clients.get_mut(id).filter(|client| client.flags.has(ClientFlags::READ_PAUSED)) else {
+/// Resumes reading the uploads whose wait is over.
+pub(super) fn resume_waiting(server: &mut Server) {
+    if !has_waiting(server) {
         return;
-    };
-    client.last_interaction = server.now.mono;
-    server.memory.uploads.excuse(server.now.mono, id);
-    server.waiters.unblocked.push(id);
-}
-
-/// Closes the clients whose uploads have stalled, if others wait for their room.
-pub(super) fn cron(server: &mut Server) {
-    let now = server.now.mono;
-    for id in server.memory.uploads.stalled(now) {
-        let Some(client) = server.clients.get(id) else { continue };
-        let is_complete = client.partial.as_ref().is_some_and(|partial| partial.parser.is_complete());
-        let is_held_back = client.flags.has(ClientFlags::READ_PAUSED) || is_complete && missing_bytes(client).is_none();
-        if is_held_back {
-            server.memory.uploads.excuse(now, id);
-            continue;
-        }
-        let holder = Holder { bytes: client.query_bytes(), id };
-        let is_exempt = client.flags.has(ClientFlags::NO_EVICT);
-        server.memory.uploads.remove(id);
-        if !is_exempt {
-            closing::close(server, holder, Shortage::StalledUpload);
+    }
+    update_credit(server);
+    if server.memory.uploads.exempt.is_none() && !server.memory.awaits_room {
+        exempt_next(server);
+    }
+    for waiter in credited_waiters(server) {
+        resume(server, waiter);
+    }
+    // An I/O thread does not report the input of a paused connection, so the rest of an argument can arrive unnoticed.
+    for waiter in next_examined(&mut server.memory.uploads) {
+        let keeps_waiting = waiting_client(server, waiter).is_some_and(|client| {
+            let is_held = !is_exempt(server, client) || awaits_shard(server, client);
+            is_held && !has_arrived(server, client, waiter.missing_bytes)
+        });
+        if !keeps_waiting {
+            resume(server, waiter);
         }
     }
 }
 
-/// The bytes of the client's long argument that have not arrived. None if it is not sending one.
+/// Exempts and resumes the waiting client with the next higher ID, or else with the lowest.
+fn exempt_next(server: &mut Server) {
+    let uploads = &server.memory.uploads;
+    let candidates = uploads.waiting.iter().filter_map(|&waiter| Some((waiter, waiting_client(server, waiter)?)));
+    let candidates = candidates.filter(|(_, client)| !awaits_shard(server, client));
+    let next = candidates.min_by_key(|(_, client)| (Some(client.id) <= uploads.last_exempt, client.id));
+    let Some((waiter, client)) = next else { return };
+    let held_bytes = client.usage.unfinished;
+    server.memory.uploads.make_exempt(waiter.client, held_bytes);
+    resume(server, waiter);
+}
+
+/// The first waiters, as far as the credit could complete their uploads. Reading more of them in step would make them
+/// all hold memory for longer, and complete in the same turn.
+fn credited_waiters(server: &Server) -> Vec<Waiter> {
+    let mut credit_bytes = credit_bytes(server);
+    let mut credited = Vec::new();
+    for &waiter in &server.memory.uploads.waiting {
+        if credit_bytes == 0 {
+            break;
+        }
+        if waiting_client(server, waiter).is_some_and(|client| !awaits_shard(server, client)) {
+            credit_bytes = credit_bytes.saturating_sub(waiter.missing_bytes);
+            credited.push(waiter);
+        }
+    }
+    credited
+}
+
+/// The waiters whose turn it is to be examined.
+fn next_examined(uploads: &mut Uploads) -> Vec<Waiter> {
+    let start = uploads.examined.map_or(Bound::Unbounded, Bound::Excluded);
+    let later = uploads.waiting.range((start, Bound::Unbounded));
+    let count = uploads.waiting.len().min(EXAMINED_MAX);
+    let next: Vec<Waiter> = later.chain(&uploads.waiting).take(count).copied().collect();
+    uploads.examined = next.last().copied();
+    next
+}
+
+fn waiter_of(client: &Client) -> Option<Waiter> {
+    Some(Waiter { missing_bytes: missing_bytes(client)?, client: client.id })
+}
+
+/// A waiter's client. None if that has left, or has been read since.
+fn waiting_client(server: &Server, waiter: Waiter) -> Option<&Client> {
+    server.clients.get(waiter.client).filter(|client| waiter_of(client) == Some(waiter))
+}
+
+fn must_wait(server: &Server, client: &Client) -> bool {
+    let Some(missing_bytes) = missing_bytes(client).filter(|_| is_regulated(server, client)) else { return false };
+    let lacks_credit = credit_bytes(server) == 0 && !is_exempt(server, client);
+    (lacks_credit || awaits_shard(server, client)) && !has_arrived(server, client, missing_bytes)
+}
+
+/// Resumes reading a client, unless that has happened already. Its wait does not count toward `timeout`.
+fn resume(server: &mut Server, waiter: Waiter) {
+    server.memory.uploads.waiting.remove(&waiter);
+    let client = server.clients.get_mut(waiter.client);
+    if let Some(client) = client.filter(|client| client.flags.has(ClientFlags::READ_PAUSED)) {
+        client.last_interaction = server.now.mono;
+        server.waiters.unblocked.push(waiter.client);
+    }
+}
+
+/// If these bytes exceed the budget, makes writers wait until the end of the turn has measured the process.
+fn delay_writers_beyond_budget(server: &mut Server, bytes: usize) {
+    if exceeds_budget(server, bytes) {
+        server.memory.awaits_room = true;
+        server.memory.probe.above = 0;
+        server.memory.update_gate();
+    }
+}
+
+fn is_regulated(server: &Server, client: &Client) -> bool {
+    server.memory.process_limit > 0 && !client.flags.has(UNREGULATED)
+}
+
+/// The bytes of the client's long argument that have not been read. None if it is not sending one.
 #[inline]
 fn missing_bytes(client: &Client) -> Option<usize> {
     Some(client.partial.as_ref()?.big.as_ref()?.missing())
+}
+
+/// May the rest of a client's long argument have arrived?
+fn has_arrived(server: &Server, client: &Client, missing_bytes: usize) -> bool {
+    // A TLS session can hold bytes that have left the socket.
+    let session_bytes = if client.flags.has(ClientFlags::TLS) { BACKLOG_MIN } else { 0 };
+    missing_bytes <= server.host.unread_socket_bytes(client.fd) + session_bytes
+}
+
+fn exceeds_budget(server: &Server, bytes: usize) -> bool {
+    bytes > BUDGET_MIN && server.memory.pressure.lacks_headroom_for(bytes.saturating_mul(HEADROOM_FACTOR))
+}
+
+/// No upload needs credit within the budget. Beyond it, the exempt one needs none unless writers wait.
+fn is_exempt(server: &Server, client: &Client) -> bool {
+    let has_turn = server.memory.uploads.exempt.is_some_and(|exempt| exempt.client == client.id);
+    has_turn && !server.memory.awaits_room || !exceeds_budget(server, server.clients.usage().unfinished)
+}
+
+fn credit_bytes(server: &Server) -> usize {
+    server.memory.uploads.credit_bytes(paced_bytes(server))
+}
+
+fn update_credit(server: &mut Server) {
+    let paced_bytes = paced_bytes(server);
+    if exceeds_budget(server, server.clients.usage().unfinished) {
+        server.memory.uploads.advance(server.now.mono, paced_bytes, server.memory.awaits_room);
+    } else {
+        server.memory.uploads.reset(paced_bytes);
+    }
+}
+
+fn paced_bytes(server: &Server) -> usize {
+    let exempt = server.memory.uploads.exempt.and_then(|exempt| server.clients.get(exempt.client));
+    server.clients.usage().unfinished.saturating_sub(exempt.map_or(0, |client| client.usage.unfinished))
+}
+
+/// Is this an upload to the proxy port, for a shard whose unanswered long requests exceed the budget by themselves?
+fn awaits_shard(server: &Server, client: &Client) -> bool {
+    let Some(cluster) = server.cluster.as_ref().filter(|_| client.flags.has(ClientFlags::PROXY)) else { return false };
+    let slot = first_key(server, client).map(|key| server.keyspace.slot_in(client.db, key));
+    let owner = slot.and_then(|slot| cluster.nodes().owner(slot));
+    owner.is_some_and(|owner| exceeds_budget(server, server.proxy.long_request_bytes(owner)))
+}
+
+/// The first key of a client's upload, if it precedes the long argument at a known position.
+fn first_key<'a>(server: &Server, client: &'a Client) -> Option<&'a [u8]> {
+    let partial = client.partial.as_ref()?;
+    let argument = |position: usize| match *partial.parser.args.get(position)? {
+        ArgAt::Buffer { start, len } => partial.buf.get(start..start + len),
+        ArgAt::Big(_) => None,
+    };
+    let entry = server.commands.entry(server.commands.lookup(argument(0)?)?);
+    match (entry.route, entry.key_place) {
+        (Route::Script, _) if argument(2)? != b"0" => argument(3),
+        (Route::Split { .. }, _) | (Route::Keys, KeyPlace::First) => argument(1),
+        _ => None,
+    }
 }
 
 /// Would a request of this size exceed the process's limit even without any data?
 fn can_never_fit(server: &Server, request_bytes: usize) -> bool {
     let copies = if server.propagation.enabled { 2 } else { 1 };
     request_bytes.saturating_mul(copies) > server.memory.process_limit
-}
-
-/// Frees the buffer that a waiting upload has no reservation for.
-fn release_spare(server: &mut Server, index: ClientIndex) {
-    let partial = server.clients.at(index).and_then(|client| client.partial.as_mut());
-    if let Some(argument) = partial.and_then(|partial| partial.big.as_mut()) {
-        argument.release_spare();
-    }
 }
 
 /// Drops the received bytes of a request's long arguments, and marks it as oversized.
@@ -172,4 +293,5 @@ fn discard(server: &mut Server, index: ClientIndex) {
     if let Some(client) = server.clients.at(index) {
         client.flags = client.flags.or(ClientFlags::OVERSIZED_REQUEST);
     }
+    server.clients.recount(index);
 }

@@ -13,7 +13,6 @@ pub(crate) enum Shortage {
     /// The client has stopped reading its messages, and their account is at its budget.
     UnreadPushes,
     ProxyBudget,
-    StalledUpload,
     /// A reply has grown beyond what the process can hold or spill.
     OverflowedReply,
     /// The files of spilled replies must be deleted, for this reason.
@@ -75,7 +74,6 @@ fn log_closing(client: &str, bytes: usize, shortage: Shortage) {
         Shortage::ProcessLimit => "the process is near its memory limit",
         Shortage::UnreadPushes => "it has stopped reading, and its messages exceed working-memory",
         Shortage::ProxyBudget => "its requests and replies in the proxy exceed the available memory",
-        Shortage::StalledUpload => "its upload has stalled while others wait for memory",
         Shortage::OverflowedReply => "the process can neither hold nor spill its reply",
         Shortage::SpillFiles(reason) => reason,
     };
@@ -86,7 +84,7 @@ fn log_closing(client: &str, bytes: usize, shortage: Shortage) {
 fn discard_send_buffer(server: &mut Server, id: ClientId) {
     let has_unsent_output = server.clients.get(id).is_some_and(|client| !client.out.is_empty());
     if has_unsent_output
-        && server.memory.pressure.socket_bytes > 0
+        && server.memory.pressure.charges.socket_bytes > 0
         && let Some(client) = server.clients.get_mut(id)
     {
         client.flags = client.flags.or(ClientFlags::MUST_RESET);

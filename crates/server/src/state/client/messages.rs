@@ -168,6 +168,7 @@ fn send_now_at(
     let Some(client) = server.clients.at(index) else { return false };
     // Write the message regardless of CLIENT REPLY, which mutes only replies.
     let before = client.out.len();
+    client.out.reserve_piece(index.as_usize());
     write(&mut Reply::new(&mut client.out, client.proto));
     let bytes = client.out.len() - before;
     client.unread_pushes = client.unread_pushes.min(before) + bytes;

@@ -117,6 +117,10 @@ bits! {
         PROXY = 44, "";
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
+        // The client's current upload has had to wait.
+        UPLOAD_WAITED = 47, "";
+        // The kernel does not enlarge the receive buffer of the client's socket.
+        BUFFER_FROZEN = 48, "";
     }
     unnamed {
         /// A write waits among the requests of a client whose output is paused.

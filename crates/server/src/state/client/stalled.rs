@@ -46,11 +46,6 @@ impl Clients {
         }
     }
 
-    /// Did the client have unsent output in the last run of cron?
-    pub(crate) fn had_backlog(&self, id: ClientId) -> bool {
-        self.get(id).and_then(read_progress).is_some()
-    }
-
     pub(crate) fn is_stalled(&self, id: ClientId) -> bool {
         self.get(id).is_some_and(is_stalled)
     }

@@ -166,7 +166,9 @@ fn forget_up_to(server: &mut Server, count_max: usize) {
 
 /// The number of keys beyond which the table must lose one now.
 fn kept_keys_max(server: &Server) -> usize {
-    if server.memory.pressure.shrinks_tracking && server.tracking.memory_bytes() > server.working_allowance() {
+    let table_bytes = server.tracking.memory_bytes();
+    // An invalidation costs no client an error, so it need not wait until the table has filled the cache.
+    if table_bytes > server.working_allowance() && server.memory.pressure.lacks_headroom_for(table_bytes) {
         return 0;
     }
     match server.config.tracking_table_max_keys as usize {

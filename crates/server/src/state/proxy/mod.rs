@@ -142,8 +142,9 @@ struct Sessions {
 struct Backend {
     pool: Pool,
     ledger: Ledger,
-    /// Sums the long requests that are not answered yet. `ledger` includes them too, with the sessions.
-    long_requests: Ledger,
+    /// Sums the long requests that are not answered yet, by the owner of their slot when they were submitted. `ledger`
+    /// includes them too, with the sessions.
+    long_requests: BTreeMap<NodeKey, Ledger>,
     scripts: Scripts,
     /// The owner of each slot when the slot was last used; empty until the first client connects. `generation` counts
     /// the changes of owner.
@@ -204,7 +205,7 @@ impl Proxy {
             backend: Backend {
                 pool,
                 ledger: ledger.clone(),
-                long_requests: Ledger::default(),
+                long_requests: BTreeMap::new(),
                 scripts,
                 owners: Vec::new(),
                 generation: 0,
@@ -617,10 +618,9 @@ impl Proxy {
         self.backend.pool.len()
     }
 
-    /// The bytes of the long requests that were forwarded, and are not answered yet.
-    #[inline]
-    pub(crate) fn long_request_bytes(&self) -> usize {
-        self.backend.long_requests.bytes_of(Account::Proxy)
+    /// The bytes of the long requests that were forwarded to a master, and are not answered yet.
+    pub(crate) fn long_request_bytes(&self, master: NodeKey) -> usize {
+        self.backend.long_requests.get(&master).map_or(0, |sum| sum.bytes_of(Account::Proxy))
     }
 
     pub fn stats(&self) -> ProxyStats {
@@ -708,11 +708,13 @@ impl Sessions {
 impl Backend {
     /// Adds a part's long request to `long_requests`, unless the part may block for any time.
     #[inline]
-    fn count_long_request(&self, part: &mut Part) {
+    fn count_long_request(&mut self, view: View<'_>, part: &mut Part) {
         if let Some(long) = &mut part.long
             && part.lane != Lane::Blocking
+            && let Some(owner) = view.nodes.owner(part.slot)
         {
-            let charge = self.long_requests.charge(Account::Proxy, long.request.len());
+            self.long_requests.retain(|_, sum| sum.bytes_of(Account::Proxy) > 0);
+            let charge = self.long_requests.entry(owner).or_default().charge(Account::Proxy, long.request.len());
             long.request_charge = Some(Rc::new(charge));
         }
     }

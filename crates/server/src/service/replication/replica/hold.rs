@@ -3,6 +3,7 @@
 
 use crate::base::Account;
 use crate::spec::Properties;
+use crate::state::pressure::Level;
 use crate::state::replication_state::StreamHold;
 use crate::state::{ClientIndex, Server};
 
@@ -66,7 +67,7 @@ fn awaits_memory(server: &Server) -> bool {
 
 /// Is a snapshot at its budget, while the process lacks the memory for more copies of changed keys?
 fn awaits_snapshot(server: &Server) -> bool {
-    server.memory.pressure.is_above_target && server.memory.is_delayed_by(Account::Snapshots)
+    server.memory.pressure.level >= Level::AboveTarget && server.memory.is_delayed_by(Account::Snapshots)
 }
 
 /// May this replica be promoted soon, so that it needs all of its master's writes?

@@ -373,7 +373,7 @@ impl Session {
             backend.outbox.hold(self.client, first..=first + part_count as u64 - 1, plan.messages);
         }
         for mut part in plan.parts {
-            backend.count_long_request(&mut part);
+            backend.count_long_request(view, &mut part);
             backend.observe(view, part.slot);
             if self.in_flight == 0 {
                 self.generation = backend.generation;
