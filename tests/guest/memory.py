@@ -4,9 +4,11 @@ Redis's results are only reported.
 """
 
 import random
+import resource
 import time
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 from machine import MB, field, memory_stat, purge_package, run, unit_property, wait_for_field
@@ -20,6 +22,9 @@ MAXMEMORY_BYTES = LIMIT_BYTES * MAXMEMORY_PERCENT // 100
 VALUE = random.Random(0).randbytes(10_000)
 STALLED_CLIENTS = 60
 STALL_SECONDS = 15
+TIGHT_MAXMEMORY_BYTES = LIMIT_BYTES * 85 // 100
+IDLE_CLIENTS = 9000
+POOLED_UPLOADERS = 100
 
 
 class Memory(unittest.TestCase):
@@ -45,6 +50,43 @@ class Memory(unittest.TestCase):
             self.assertTrue(cache.client.call("MGET", *["short"] * count) == [value] * count)
             self.assertGreater(int(field(PORT, "client_output_spilled_bytes")), 100 * MB)
             print(cache.summary())
+
+    def test_idle_connections_count_toward_memory_max(self) -> None:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (2 * IDLE_CLIENTS, 2 * IDLE_CLIENTS))
+        with ExitStack() as cleanup:
+            cache = Cache(cleanup, "russet", "MemoryMax")
+            cache.tighten()
+            for _ in range(IDLE_CLIENTS):
+                cache.connect(PORT).call("PING")
+            cache.write(5000)
+            print(cache.summary())
+            self.assertGreater(int(field(PORT, "connected_clients")), IDLE_CLIENTS)
+
+    def test_pooled_uploaders_stay_within_memory_max(self) -> None:
+        value = VALUE * 100
+
+        def upload_slowly(client: Client) -> None:
+            request = encode(("SET", "slow", value))
+            for start in range(0, len(request), 100_000):
+                client.send(request[start : start + 100_000])
+                time.sleep(0.005)
+            client.read()
+
+        def upload_repeatedly(client: Client) -> None:
+            for _ in range(3):
+                client.call("SET", id(client), value * 2)
+
+        with ExitStack() as cleanup:
+            cache = Cache(cleanup, "russet", "MemoryMax")
+            cache.tighten()
+            pool = [cleanup.enter_context(closing(Client(PORT, timeout=600))) for _ in range(POOLED_UPLOADERS)]
+            for client in pool:
+                upload_slowly(client)
+            with ThreadPoolExecutor(POOLED_UPLOADERS) as threads:
+                uploads = [threads.submit(upload_repeatedly, client) for client in pool]
+                cache.write_until(lambda: all(upload.done() for upload in uploads))
+            print(cache.summary())
+            self.assertEqual([upload.exception() for upload in uploads], [None] * POOLED_UPLOADERS)
 
     def test_freed_huge_pages_are_not_charged_to_the_cgroup(self) -> None:
         run(f"systemd-run --unit huge -p Type=notify russet --port {PORT} --supervised systemd --save ''")
@@ -104,6 +146,12 @@ class Cache:
         self.client = self.connect(PORT)
         while self.client.integer("DBSIZE") == self.written:
             self.write(500)
+        self.keys_full = self.keys_min = self.client.integer("DBSIZE")
+
+    def tighten(self) -> None:
+        """Raises `maxmemory`, and fills the cache again."""
+        self.client.call("CONFIG", "SET", "maxmemory", TIGHT_MAXMEMORY_BYTES)
+        self.write((TIGHT_MAXMEMORY_BYTES - MAXMEMORY_BYTES) // len(VALUE))
         self.keys_full = self.keys_min = self.client.integer("DBSIZE")
 
     def save(self) -> None:
@@ -178,6 +226,6 @@ class Cache:
 
     def sample(self) -> None:
         stat = memory_stat(self.units[0])
-        self.peak_bytes = max(self.peak_bytes, stat["anon"] + stat["sock"])
+        self.peak_bytes = max(self.peak_bytes, stat["anon"] + stat["sock"] + stat["kernel"])
         self.peak_socket_bytes = max(self.peak_socket_bytes, stat["sock"])
         self.keys_min = min(self.keys_min, self.client.integer("DBSIZE"))
