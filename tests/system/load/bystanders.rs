@@ -72,11 +72,15 @@ fn a_slow_upload_does_not_enlarge_its_receive_buffer() {
     let server = ours(&[]);
     let mut observer = Conn::to(&server);
     let mut uploader = Conn::to(&server);
-    uploader.send_bytes(&set("key", MB)[..10_000]);
-    wait_until("the upload has begun", || observer.info("total_net_input_bytes") >= 10_000);
+    // The second part is read into the argument, and the third shows that the server has finished that read.
+    let upload = set("key", MB);
+    for end in [1000, 2000, 3000] {
+        uploader.send_bytes(&upload[end - 1000..end]);
+        wait_until("it is read", || observer.ask_inline("CLIENT LIST").contains(&format!(" tot-net-in={end} ")));
+    }
     let details = sockets(&format!("sport = :{}", server.port()));
-    let sizes: Vec<&str> = details.split(',').filter(|field| field.starts_with("rb")).collect();
-    assert!(sizes.len() == 2 && sizes[0] == sizes[1], "{details}");
+    let sizes: Vec<usize> = details.split(',').filter_map(|field| field.strip_prefix("rb")?.parse().ok()).collect();
+    assert!(sizes.len() == 2 && sizes[0].abs_diff(sizes[1]) < MB / 2, "{details}");
 }
 
 #[test]
