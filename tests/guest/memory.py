@@ -9,7 +9,7 @@ import time
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 
 from machine import MB, field, memory_stat, purge_package, run, unit_property, wait_for_field
 from russet_bench.client import Client, ReplyError, encode
@@ -72,23 +72,16 @@ class Memory(unittest.TestCase):
                 time.sleep(0.005)
             client.read()
 
-        def upload_at_once(client: Client) -> None:
-            # Near the limit, the server may close the largest holders.
-            with suppress(ConnectionError):
-                client.call("SET", id(client), value)
-
         with ExitStack() as cleanup:
             cache = Cache(cleanup, "russet", "MemoryMax")
             cache.tighten()
             pool = [cleanup.enter_context(closing(Client(PORT, timeout=600))) for _ in range(POOLED_UPLOADERS)]
             for client in pool:
                 upload_slowly(client)
-            print(cache.summary())
-            self.assertEqual(field(PORT, "evicted_clients"), "0")
             with ThreadPoolExecutor(POOLED_UPLOADERS) as threads:
-                list(threads.map(upload_at_once, pool))
+                replies = list(threads.map(lambda client: client.text("SET", id(client), value), pool))
             print(cache.summary())
-            self.assertEqual(unit_property(cache.units[0], "ActiveState"), "active")
+            self.assertEqual(replies, ["OK"] * POOLED_UPLOADERS)
 
     def test_freed_huge_pages_are_not_charged_to_the_cgroup(self) -> None:
         run(f"systemd-run --unit huge -p Type=notify russet --port {PORT} --supervised systemd --save ''")

@@ -42,6 +42,12 @@ pub fn handle_input(server: &mut Server, index: ClientIndex) {
     }
     server.memory.uploads.handle_input(id, held_bytes, server.memory.awaits_room);
     update_credit(server);
+    if let Some(rare) = server.clients.at(index).map(Client::rare_mut)
+        && announced_bytes > rare.upload_bytes_max
+    {
+        rare.upload_bytes_max = announced_bytes;
+        server.clients.recount(index);
+    }
 }
 
 /// Whether the client's current request was too large to keep, and must be refused instead of executed.
@@ -91,10 +97,9 @@ pub fn lacks_room_behind(server: &Server, client: &Client) -> bool {
 
 /// Whether the process lacks the memory for a large socket buffer of this client, in which its upload may have to wait.
 pub fn lacks_room_in_socket(server: &Server, client: &Client) -> bool {
-    // A buffer grows while it is read, and cannot shrink, so this must precede the wait.
-    let all = server.clients.usage();
-    let others_bytes = (all.unfinished + all.missing).saturating_sub(client.usage.unfinished + client.usage.missing);
-    client.usage.missing > 0 && is_regulated(server, client) && exceeds_budget(server, others_bytes)
+    // A buffer grows while it is read, and cannot shrink, so this must precede the burst in which a pool fills them all.
+    let others_bytes = server.clients.usage().socket_upload - client.usage.socket_upload;
+    client.usage.socket_upload > 0 && exceeds_budget(server, others_bytes)
 }
 
 /// The value of `net_input_bytes` at the end of the client's long argument, if that has fully arrived, and otherwise

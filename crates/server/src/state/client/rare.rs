@@ -10,6 +10,8 @@ pub struct RareState {
     pub reads_end: u64,
     /// Set while the client has unsent output and the server watches for stalled clients.
     pub(crate) read_progress: Option<ReadProgress>,
+    /// The announced size of the largest upload on this connection.
+    pub(crate) upload_bytes_max: usize,
     /// The bytes that were shared with keys when an I/O thread took them. Kept only for `maxmemory-clients`.
     pub borrowed_in_flight: usize,
     /// `_PROXY FOR`: the address and the name of the application for which this proxy link runs commands.

@@ -2,8 +2,8 @@
 
 use super::{Client, ClientFlags};
 
-/// Few sockets hold more of an argument.
-const MISSING_MAX: usize = 4 << 20;
+/// Few sockets hold more of an upload.
+const SOCKET_UPLOAD_MAX: usize = 4 << 20;
 /// An estimate of a connection's memory outside `Client`: its addresses and table entries.
 const CONNECTION_BYTES: usize = 256;
 /// The estimated memory of a TLS session without its buffers, which the reactor charges as they change.
@@ -26,8 +26,8 @@ pub struct ClientUsage {
     /// The part of `input` that needs more data before it can execute: a partially received request, and a queued
     /// transaction.
     pub(crate) unfinished: usize,
-    /// The announced bytes of a long argument that have not been read, up to `MISSING_MAX`. They take no memory.
-    pub(crate) missing: usize,
+    /// The bytes that could wait in the socket if the client repeated its largest upload. They take no memory yet.
+    pub(crate) socket_upload: usize,
     /// The part of `input` that waits in the scheduler.
     pub queued: usize,
     /// The memory of unsent replies, excluding shared strings.
@@ -53,7 +53,7 @@ impl ClientUsage {
         self.connection = self.connection + new.connection - old.connection;
         self.input = self.input + new.input - old.input;
         self.unfinished = self.unfinished + new.unfinished - old.unfinished;
-        self.missing = self.missing + new.missing - old.missing;
+        self.socket_upload = self.socket_upload + new.socket_upload - old.socket_upload;
         self.queued = self.queued + new.queued - old.queued;
         self.replies = self.replies + new.replies - old.replies;
         self.pushes = self.pushes + new.pushes - old.pushes;
@@ -106,10 +106,16 @@ impl Client {
         });
         let queued = if self.queued.is_some() { QUEUED_BYTES + self.queued_bytes() } else { 0 };
         let unfinished = input - waiting + multi;
-        let argument = self.partial.as_ref().and_then(|partial| partial.big.as_ref());
-        let missing = argument.map_or(0, |argument| argument.missing().min(MISSING_MAX));
+        let socket_upload = self.rare().map_or(0, |rare| rare.upload_bytes_max.min(SOCKET_UPLOAD_MAX));
         let executing = self.queued.as_ref().map_or(0, |queued| queued.executing_bytes);
         let input = input + multi + queued + executing;
-        self.measure_output(ClientUsage { connection, input, unfinished, missing, queued, ..ClientUsage::default() })
+        self.measure_output(ClientUsage {
+            connection,
+            input,
+            unfinished,
+            socket_upload,
+            queued,
+            ..ClientUsage::default()
+        })
     }
 }
