@@ -16,6 +16,8 @@ use crate::storage::Shared;
 /// Uploads exceed their budget once the process could not hold this multiple of their bytes in addition. That memory is
 /// for their copies in the AOF and the replication log, and for the gaps that their evictions leave.
 const HEADROOM_FACTOR: usize = 3;
+/// The start of a huge upload, during which its receive buffer may grow.
+const UNFROZEN_BYTES: usize = 512 * 1024;
 /// The most sockets of waiting uploads that are examined in one turn.
 const EXAMINED_MAX: usize = 64;
 
@@ -99,7 +101,10 @@ pub fn lacks_room_behind(server: &Server, client: &Client) -> bool {
 pub fn lacks_room_in_socket(server: &Server, client: &Client) -> bool {
     // A buffer grows while it is read, and cannot shrink, so this must precede the burst in which a pool fills them all.
     let others_bytes = server.clients.usage().socket_upload - client.usage.socket_upload;
-    client.usage.socket_upload > 0 && exceeds_budget(server, others_bytes)
+    // A huge upload keeps the buffer that its start has earned. A larger one would let too much of it arrive at once.
+    let own_bytes = client.rare().map_or(0, |rare| rare.upload_bytes_max);
+    let is_huge = client.usage.unfinished > UNFROZEN_BYTES && exceeds_budget(server, own_bytes);
+    is_huge || client.usage.socket_upload > 0 && exceeds_budget(server, others_bytes)
 }
 
 /// The value of `net_input_bytes` at the end of the client's long argument, if that has fully arrived, and otherwise
