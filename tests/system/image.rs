@@ -496,6 +496,7 @@ fn the_drop_in_client_creates_grows_and_shrinks_a_cluster() {
     let await_agreement = |members: &[Server]| {
         for node in members {
             wait_until("the cluster is up", || run(node, "CLUSTER INFO").contains("cluster_state:ok"));
+            wait_until("it knows all", || run(node, "CLUSTER NODES").matches("master").count() == members.len());
         }
         wait_until("the nodes agree", || {
             let mut check = drop_in_client(nodes[0].port());
