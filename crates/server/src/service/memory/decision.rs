@@ -237,7 +237,7 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
     // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
     let closes_clients = resident > marks.critical && was_relieved && has_grown;
     // Many small requests hold as much memory as one large request.
-    let client_bytes_min = if reading.input > reading.limit - marks.critical { BACKLOG_MIN } else { RELEASED_MIN };
+    let client_bytes_min = if reading.input > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
         excess,
         client_bytes_min: closes_clients.then_some(client_bytes_min),
@@ -385,8 +385,8 @@ mod tests {
     }
 
     #[test]
-    fn small_clients_are_closed_only_if_unexecuted_requests_exceed_half_the_margin() {
-        for (input_mb, bytes_min) in [(32, RELEASED_MIN), (33, BACKLOG_MIN)] {
+    fn small_clients_are_closed_only_if_unexecuted_requests_exceed_the_allowance() {
+        for (input_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
             let reading = Reading { input: input_mb * MB, ..at(1000, 961) };
             assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
         }
