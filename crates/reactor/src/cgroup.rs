@@ -73,7 +73,7 @@ impl Cgroup {
         Some(limited.min_by_key(|cgroup| cgroup.limit).unwrap_or_default())
     }
 
-    /// What the cgroup is charged for besides the process's anonymous memory. Only the part that exceeds the gap
+    /// The cgroup's charges besides the process's anonymous memory. Only the part that exceeds the gap
     /// between `process_limit` and the cgroup's limit counts, because the operator has left that gap for other processes.
     /// None if the reading fails.
     pub(super) fn charges(

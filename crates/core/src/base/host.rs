@@ -116,7 +116,7 @@ pub trait Host {
         Slack::default()
     }
 
-    /// What counts toward the process's memory limit, which is `limit` bytes, besides its anonymous memory.
+    /// The charges toward the process's memory limit, which is `limit` bytes, besides its anonymous memory.
     fn kernel_charges(&mut self, _limit: usize) -> KernelCharges {
         KernelCharges::default()
     }

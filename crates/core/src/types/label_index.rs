@@ -1,8 +1,8 @@
 //! The index that finds the candidates for a filter on the labels of time series.
 //!
-//! It is the tree of a sorted set, so its entries are packed, and defragmentation moves them a leaf at a time. A member
-//! is the name of a key, and its score is a *term*: the hash of one of the series' labels. Different labels can have
-//! the same term, which only adds candidates.
+//! The index is the tree of a sorted set, so its entries are packed, and defragmentation moves them a leaf at a time.
+//! A member is the name of a key, and its score is a *term*: the hash of one of the series' labels. Different labels
+//! can have the same term, which only adds candidates.
 
 use std::ops::Bound::Included;
 

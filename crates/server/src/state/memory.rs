@@ -31,7 +31,7 @@ const ALLOWANCE_MIN: usize = 64 << 20;
 const ALLOWANCE_DIVISOR: usize = 10;
 /// The budget never falls below this, however close the process is to its limit.
 pub(crate) const BUDGET_MIN: usize = 4 << 20;
-/// One upload evicts keys early once it takes `1 / UNFINISHED_DIVISOR` of `working-memory`.
+/// A single upload evicts keys early once it takes `1 / UNFINISHED_DIVISOR` of `working-memory`.
 const UNFINISHED_DIVISOR: usize = 4;
 /// While pauses bound the client buffers, those evict nothing below this many eighths of `working-memory`.
 const PAUSABLE_EIGHTHS: usize = 5;

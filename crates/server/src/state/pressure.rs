@@ -20,7 +20,7 @@ pub(crate) struct Pressure {
     /// The allocator's total at which the process would enter the margin below its limit. None without a limit. Between
     /// readings, the allocator's total stands in for the resident memory, because it is far cheaper to read.
     pub(crate) allocatable: Option<usize>,
-    /// What counts toward the limit besides the anonymous memory.
+    /// The charges toward the limit besides the anonymous memory.
     pub(crate) charges: KernelCharges,
     /// A reduced data limit. It is set within the margin, and lifted only well below it.
     pub(crate) data_cap: Option<usize>,

@@ -42,7 +42,7 @@ pub(crate) struct Uploads {
     /// The size up to which the paced bytes may grow. The exempt upload's debt can make it negative.
     allowed_bytes: isize,
     updated_at: MonoTime,
-    /// What is left of `COMPLETION_US`.
+    /// The remaining part of `COMPLETION_US`.
     suspended_us: u64,
 }
 
@@ -90,7 +90,7 @@ impl Uploads {
     pub(crate) fn advance(&mut self, now: MonoTime, paced_bytes: usize, do_writers_wait: bool) {
         let elapsed_us = now.since(std::mem::replace(&mut self.updated_at, now)).min(TURN_US_MAX);
         let elapsed_us = if do_writers_wait { elapsed_us / DELAYED_DIVISOR } else { elapsed_us };
-        if let Some(exempt) = self.exempt.as_mut().filter(|_| !do_writers_wait) {
+        if !do_writers_wait && let Some(exempt) = &mut self.exempt {
             exempt.lag_us += elapsed_us;
         }
         self.exempt.take_if(|exempt| exempt.lag_us > EXEMPT_LAG_US_MAX);

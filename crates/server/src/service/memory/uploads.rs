@@ -83,7 +83,10 @@ pub fn end(server: &mut Server, index: ClientIndex) {
 #[inline]
 pub fn postpone_if_needed(server: &mut Server, index: ClientIndex) -> bool {
     let Some(client) = server.clients.get_at(index) else { return false };
-    let Some(waiter) = waiter_of(client).filter(|_| must_wait(server, client)) else { return false };
+    let Some(waiter) = waiter_of(client) else { return false };
+    if !must_wait(server, client) {
+        return false;
+    }
     server.memory.uploads.waiting.insert(waiter);
     if let Some(client) = server.clients.at(index) {
         client.flags = client.flags.or(ClientFlags::UPLOAD_WAITED);
@@ -157,7 +160,7 @@ fn exempt_next(server: &mut Server) {
     resume(server, waiter);
 }
 
-/// The first waiters, as far as the credit could complete their uploads. Reading more of them in step would make them
+/// The first waiters, as far as the credit could complete their uploads. Reading more of them at once would make them
 /// all hold memory for longer, and complete in the same turn.
 fn credited_waiters(server: &Server) -> Vec<Waiter> {
     let mut credit_bytes = credit_bytes(server);
@@ -194,7 +197,10 @@ fn waiting_client(server: &Server, waiter: Waiter) -> Option<&Client> {
 }
 
 fn must_wait(server: &Server, client: &Client) -> bool {
-    let Some(missing_bytes) = missing_bytes(client).filter(|_| is_regulated(server, client)) else { return false };
+    let Some(missing_bytes) = missing_bytes(client) else { return false };
+    if !is_regulated(server, client) {
+        return false;
+    }
     let lacks_credit = credit_bytes(server) == 0 && !is_exempt(server, client);
     (lacks_credit || awaits_shard(server, client)) && !has_arrived(server, client, missing_bytes)
 }
@@ -265,7 +271,10 @@ fn paced_bytes(server: &Server) -> usize {
 
 /// Is this an upload to the proxy port, for a shard whose unanswered long requests exceed the budget by themselves?
 fn awaits_shard(server: &Server, client: &Client) -> bool {
-    let Some(cluster) = server.cluster.as_ref().filter(|_| client.flags.has(ClientFlags::PROXY)) else { return false };
+    if !client.flags.has(ClientFlags::PROXY) {
+        return false;
+    }
+    let Some(cluster) = &server.cluster else { return false };
     let slot = first_key(server, client).map(|key| server.keyspace.slot_in(client.db, key));
     let owner = slot.and_then(|slot| cluster.nodes().owner(slot));
     owner.is_some_and(|owner| exceeds_budget(server, server.proxy.long_request_bytes(owner)))
