@@ -24,7 +24,7 @@ const DELAYED_DIVISOR: u64 = 16;
 /// After a waiting upload has completed, others get no credit for this long, because more are likely to complete.
 const COMPLETION_US: u64 = 10_000;
 /// An exempt upload loses its turn once it lags by this much.
-const EXEMPT_LAG_US_MAX: u64 = 20_000;
+const EXEMPT_LAG_US_MAX: u64 = 50_000;
 /// A further excess is forgiven, which bounds each wait.
 const DEBT_BYTES_MAX: usize = 1 << 20;
 
