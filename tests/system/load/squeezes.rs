@@ -333,7 +333,8 @@ fn an_unread_reply_of_the_proxy_port_holds_up_no_upload() {
 
 #[test]
 fn subscribers_that_lag_are_closed_only_if_nothing_can_be_evicted_in_a_tight_process() {
-    for (limit_mb, are_closed) in [(LIMIT_MB, true), (2048, false)] {
+    // A hundred subscribers fill the process while the backlog of each is still small.
+    for (subscriber_count, limit_mb, are_closed) in [(20, LIMIT_MB, true), (100, LIMIT_MB, true), (20, 2048, false)] {
         let server = start(&["--maxmemory-policy", "allkeys-lru", "--working-memory", "16mb"]);
         let mut conn = Conn::to(&server);
         conn.ask_inline(&format!("CONFIG SET process-memory-limit {limit_mb}mb"));
@@ -343,11 +344,12 @@ fn subscribers_that_lag_are_closed_only_if_nothing_can_be_evicted_in_a_tight_pro
             subscriber.ask_inline("SUBSCRIBE news");
             subscriber
         };
-        let _subscribers: Vec<Conn> = (0..20).map(subscribe).collect();
+        let _subscribers: Vec<Conn> = (0..subscriber_count).map(subscribe).collect();
         conn.ask_inline("CONFIG SET maxmemory-policy noeviction");
-        for _ in 0..400 {
-            conn.send_bytes(&request(&[b"PUBLISH", b"news", &[b'v'; 20]]).repeat(1000));
-            for _ in 0..1000 {
+        let batch_count = 20_000 / subscriber_count;
+        for _ in 0..400_000 / batch_count {
+            conn.send_bytes(&request(&[b"PUBLISH", b"news", &[b'v'; 20]]).repeat(batch_count));
+            for _ in 0..batch_count {
                 conn.line().expect("an open connection");
             }
         }

@@ -56,7 +56,8 @@ pub trait LongReply: Debug {
 /// The approximate number of bytes of a long reply that are generated at a time.
 pub const SLICE_BYTES: usize = 16 * 1024;
 
-/// From this length on, `reserve_piece` enlarges a queue by an eighth to a quarter, in one of `GROWTH_STEPS` steps.
+/// From this length on, `reserve_piece` enlarges a queue by a third to two thirds, in one of `GROWTH_STEPS` steps.
+/// Smaller steps would copy the queues more often, and each copy leaves unused pages until the next purge.
 const STAGGERED_PIECES_MIN: usize = 4096;
 const GROWTH_STEPS: usize = 16;
 
@@ -336,8 +337,8 @@ impl Output {
     pub fn reserve_piece(&mut self, stagger: usize) {
         let len = self.pieces.len();
         if len == self.pieces.capacity() && len >= STAGGERED_PIECES_MIN {
-            let eighth = len / 8;
-            self.pieces.reserve_exact(eighth + eighth * (stagger % GROWTH_STEPS) / GROWTH_STEPS);
+            let third = len / 3;
+            self.pieces.reserve_exact(third + third * (stagger % GROWTH_STEPS) / GROWTH_STEPS);
         }
     }
 

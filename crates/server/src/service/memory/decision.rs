@@ -51,11 +51,13 @@ pub(super) struct Reading {
     pub(super) limit: usize,
     /// The anonymous memory and `charges`.
     pub(super) resident: usize,
+    /// The value of `resident` before this probe's purges.
+    pub(super) peak: usize,
     pub(super) charges: KernelCharges,
     /// The allocator's total.
     pub(super) allocated: usize,
-    /// The unexecuted requests of clients.
-    pub(super) input: usize,
+    /// The unexecuted requests and unread messages of clients.
+    pub(super) backlogs: usize,
     /// The received bytes that are about to be copied: the largest upload, if the server has replicas or an AOF, and a
     /// huge command of the master.
     pub(super) copied: usize,
@@ -68,6 +70,8 @@ pub(super) struct Reading {
     pub(super) is_defragmenting: bool,
     /// `Server::is_freeing_much`.
     pub(super) is_freeing: bool,
+    /// Are the data above their limit, with no key to evict?
+    pub(super) is_exhausted: bool,
 }
 
 /// The steps of one probe, cheapest first. A purge or a spill changes the reading, so the probe then decides again.
@@ -234,10 +238,12 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
         (true, true) => resident - relieved,
         (true, false) => 0,
     };
+    // Growing buffers leave unused pages in every turn. If no eviction compensates for them, the next peak is higher.
+    let expected_peak = if reading.is_exhausted { reading.peak } else { resident };
     // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
-    let closes_clients = resident > marks.critical && was_relieved && has_grown;
-    // Many small requests hold as much memory as one large request.
-    let client_bytes_min = if reading.input > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
+    let closes_clients = expected_peak > marks.critical && was_relieved && has_grown;
+    // Many small backlogs hold as much memory as a large one.
+    let client_bytes_min = if reading.backlogs > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
         excess,
         client_bytes_min: closes_clients.then_some(client_bytes_min),
@@ -302,15 +308,17 @@ mod tests {
         Reading {
             limit: 1024 * MB,
             resident: resident_mb * MB,
+            peak: resident_mb * MB,
             charges: KernelCharges::default(),
             allocated: 800 * MB,
-            input: 0,
+            backlogs: 0,
             copied: 0,
             allowance: 64 * MB,
             relieved: relieved_mb * MB,
             since_purge_us: PURGE_US,
             is_defragmenting: false,
             is_freeing: false,
+            is_exhausted: false,
         }
     }
 
@@ -385,18 +393,29 @@ mod tests {
     }
 
     #[test]
-    fn small_clients_are_closed_only_if_unexecuted_requests_exceed_the_allowance() {
-        for (input_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
-            let reading = Reading { input: input_mb * MB, ..at(1000, 961) };
+    fn small_clients_are_closed_only_if_all_backlogs_exceed_the_allowance() {
+        for (backlogs_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
+            let reading = Reading { backlogs: backlogs_mb * MB, ..at(1000, 961) };
             assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
+        }
+    }
+
+    #[test]
+    fn a_critical_peak_before_a_purge_closes_clients_only_if_nothing_can_be_evicted() {
+        for (peak_mb, is_exhausted, closes_clients) in [(993, true, true), (993, false, false), (992, true, false)] {
+            let reading = Reading { peak: peak_mb * MB, is_exhausted, ..at(970, 961) };
+            assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min.is_some(), closes_clients);
         }
     }
 
     #[test]
     fn purges_and_spills_anticipate_the_copies_of_unfinished_requests() {
         let just_purged = |reading| Reading { since_purge_us: PURGE_US - 1, ..reading };
-        let receiving =
-            |mb: usize, is_copied| Reading { input: mb * MB, copied: usize::from(is_copied) * mb * MB, ..at(900, 0) };
+        let receiving = |mb: usize, is_copied| Reading {
+            backlogs: mb * MB,
+            copied: usize::from(is_copied) * mb * MB,
+            ..at(900, 0)
+        };
         let table = [
             // The reading; whether the event loop purges; the spilled and the allocatable MB.
             (at(960, 0), false, 0, 800),

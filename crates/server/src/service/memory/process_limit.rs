@@ -7,6 +7,7 @@ use super::decision::{self, Decision, Holdings, RELEASED_MIN, Reading, Response,
 use super::{relief, reply_spill};
 use crate::base::{Account, Host, MonoTime, log};
 use crate::dispatch::defrag;
+use crate::dispatch::memory::is_exhausted;
 use crate::state::Server;
 use crate::state::memory::{BUDGET_MIN, Memory};
 use crate::state::pressure::{Pressure, UNLIMITED};
@@ -74,7 +75,11 @@ pub(super) fn probe(server: &mut Server) {
         }
         Response::Relieve(relief) => {
             let excess = relief::apply(server, &relief);
-            if relief.growth > 0 && excess > 0 {
+            if excess == 0 && relief.client_bytes_min.is_some() {
+                // Closing clients has lowered the resident memory. If the same size did not close further ones, each
+                // relief would begin nearer to the limit.
+                server.memory.probe.relieved_bytes = reading.relieved;
+            } else if relief.growth > 0 && excess > 0 {
                 lower_cap(server, &reading, relief.growth, excess);
             }
         }
@@ -112,18 +117,21 @@ fn read(server: &mut Server) -> Option<Reading> {
     let copied_requests = if server.propagation.enabled { upload_bytes } else { 0 };
     // Only a huge command makes a replica buffer more than `BUDGET_MIN` of its stream.
     let stream_bytes = server.replication.master.as_ref().map_or(0, |master| master.stream.len());
+    let resident = anonymous.saturating_add_signed(charges.bytes);
     Some(Reading {
         limit,
-        resident: anonymous.saturating_add_signed(charges.bytes),
+        resident,
+        peak: resident,
         charges,
         allocated: alloc::used_memory(),
-        input: clients.input,
+        backlogs: clients.input + clients.pushes + server.keyspace.ledger().bytes_of(Account::Pushes),
         copied: copied_requests + stream_bytes.saturating_sub(BUDGET_MIN),
         relieved: memory.probe.relieved_bytes,
         since_purge_us: now.since(memory.probe.purged_at),
         is_defragmenting: memory.paid_defrag.is_running(),
         allowance: server.working_allowance(),
         is_freeing: server.is_freeing_much(),
+        is_exhausted: is_exhausted(server),
     })
 }
 
