@@ -258,18 +258,29 @@ fn an_upload_that_has_arrived_keeps_its_place_in_the_queue_of_an_overloaded_serv
 
 #[test]
 fn a_large_upload_gets_its_turn_although_smaller_ones_take_all_credit() {
-    let mut node = node_with_free_memory(24, &[("maxmemory-policy", "allkeys-lru")]);
-    begin_burst(&mut node);
-    begin_upload(&mut node, "large", 1000);
-    assert!(is_unread(&mut node, "large"));
-    let has_turn = (0..500).any(|_| {
-        for number in 0..14 {
-            is_unread(&mut node, &number.to_string());
-        }
-        node.advance_ms(1);
-        resumed(&mut node).contains(&node.client("large"))
-    });
-    assert!(has_turn);
+    for do_connections_arrive in [false, true] {
+        let mut node = node_with_free_memory(24, &[("maxmemory-policy", "allkeys-lru")]);
+        begin_upload(&mut node, "large", 1000);
+        begin_burst(&mut node);
+        // One upload becomes exempt, and another takes the credit that this frees.
+        assert!(is_unread(&mut node, "13"));
+        node.turn();
+        begin_upload(&mut node, "14", MB);
+        assert!(is_unread(&mut node, "large"));
+        let mut client_count = 15;
+        let has_turn = (0..1000).any(|elapsed_ms| {
+            if do_connections_arrive && elapsed_ms % 25 == 0 {
+                begin_upload(&mut node, &client_count.to_string(), 2000);
+                client_count += 1;
+            }
+            for number in 0..client_count {
+                is_unread(&mut node, &number.to_string());
+            }
+            node.advance_ms(1);
+            resumed(&mut node).contains(&node.client("large"))
+        });
+        assert!(has_turn);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::io_threads::request;
 use super::squeezes::{LIMIT_MB, MAXMEMORY_MB, MB, start, write};
 use super::{ours, peak_anonymous_kb};
 use crate::client::Conn;
-use crate::server::Server;
+use crate::server::{Server, signal};
 use crate::six::Six;
 use crate::wait::wait_until;
 
@@ -113,6 +113,33 @@ fn a_deletion_does_not_overtake_an_upload_that_has_arrived() {
             assert_eq!(conn.line().as_deref(), Some("+OK"));
             assert_eq!(deleter.ask_inline("EXISTS probe"), ":0");
         }
+    });
+}
+
+#[test]
+fn a_deletion_does_not_overtake_a_request_with_several_long_arguments() {
+    let server = ours(&["--io-threads", "1"]);
+    let [mut writer, mut deleter] = [(); 2].map(|()| Conn::to(&server));
+    let value = vec![b'v'; 40_000];
+    let upload = request(&[b"RPUSH", b"list", &value, &value, &value, &value, &value]);
+    let writer_port = writer.socket().get_ref().local_addr().unwrap().port();
+    let server_socket = format!("sport = :{} and dport = :{writer_port}", server.port());
+    let stat_path = format!("/proc/{}/stat", server.process.id());
+    wait_until("the socket has held the whole request", || {
+        // This enlarges the socket's buffers.
+        assert_accepted(&mut writer, &set("large", 8 * MB));
+        deleter.ask_inline("DEL list");
+        signal("STOP", server.process.id());
+        wait_until("the server has stopped", || std::fs::read_to_string(&stat_path).unwrap().contains(") T "));
+        writer.send_bytes(&upload);
+        // The first column is the number of bytes that the server has not read.
+        let has_arrived = sockets(&server_socket).split_whitespace().next() == Some(&upload.len().to_string());
+        deleter.send_bytes(b"DEL list\r\n");
+        signal("CONT", server.process.id());
+        assert_eq!(writer.line().as_deref(), Some(":5"));
+        let reply = deleter.line().expect("an open connection");
+        assert!(reply == ":1" || !has_arrived, "{reply}");
+        has_arrived
     });
 }
 

@@ -118,7 +118,7 @@ impl MainLoop {
     }
 
     /// Reads a connection. If the read ends within a long argument, the argument's next part is read without another
-    /// poll. So is all of its rest, if that has arrived.
+    /// poll. So is all of the request's rest, if that has arrived.
     fn read(&mut self, index: ClientIndex) {
         if !self.read_once(index) {
             return;
@@ -127,8 +127,8 @@ impl MainLoop {
         if is_in_argument && !self.node.is_turn_spent() && !self.read_once(index) {
             return;
         }
-        let arrived_end = uploads::arrived_end(&self.node.server, index);
-        while self.node.server.clients.get_at(index).is_some_and(|client| client.net_input_bytes < arrived_end) {
+        let arrival = uploads::Arrival::of(&self.node.server, index);
+        while arrival.is_some_and(|arrival| arrival.may_complete_upload(&self.node.server)) {
             if !self.read_once(index) {
                 return;
             }

@@ -27,9 +27,7 @@ const UNREGULATED: ClientFlags = ClientFlags::PEER.or(ClientFlags::PROXY_LINK);
 /// Records the progress of a client's upload, if it has one. The client's usage must be current.
 pub fn handle_input(server: &mut Server, index: ClientIndex) {
     let Some(client) = server.clients.get_at(index) else { return };
-    let has_long_argument =
-        client.partial.as_ref().is_some_and(|partial| partial.big.is_some() || !partial.bigs.is_empty());
-    if !has_long_argument || !is_regulated(server, client) {
+    if !has_long_argument(client) || !is_regulated(server, client) {
         return;
     }
     let announced_bytes = missing_bytes(client).map_or(0, |missing_bytes| client.query_bytes() + missing_bytes);
@@ -105,17 +103,39 @@ pub fn lacks_room_in_socket(server: &Server, client: &Client) -> bool {
     // A buffer grows while it is read, and cannot shrink, so this must precede the burst in which a pool fills them all.
     let others_bytes = server.clients.usage().socket_upload - client.usage.socket_upload;
     // A huge upload keeps the buffer that its start has earned. A larger one would let too much of it arrive at once.
-    let own_bytes = client.rare().map_or(0, |rare| rare.upload_bytes_max);
+    let own_bytes = client.usage.unfinished + missing_bytes(client).unwrap_or(0);
     let is_huge = client.usage.unfinished > UNFROZEN_BYTES && exceeds_budget(server, own_bytes);
     is_huge || client.usage.socket_upload > 0 && exceeds_budget(server, others_bytes)
 }
 
-/// The value of `net_input_bytes` at the end of the client's long argument, if that has fully arrived, and otherwise
-/// zero. Reading up to there at once keeps later requests from overtaking it.
-pub fn arrived_end(server: &Server, index: ClientIndex) -> u64 {
-    let Some(client) = server.clients.get_at(index).filter(|client| client.queued.is_none()) else { return 0 };
-    let arrived = missing_bytes(client).filter(|&bytes| has_arrived(server, client, bytes));
-    arrived.map_or(0, |bytes| client.net_input_bytes + bytes as u64)
+/// The input of a client's unfinished upload that has arrived. Reading it at once keeps later requests from overtaking
+/// that upload.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    index: ClientIndex,
+    /// The value of `Client::net_input_bytes` once the socket's present content has been read.
+    input_end: u64,
+    /// The number of the client's requests before the upload.
+    command_count: u64,
+}
+
+impl Arrival {
+    /// None if the client has no unfinished upload.
+    pub fn of(server: &Server, index: ClientIndex) -> Option<Arrival> {
+        let client = server.clients.get_at(index).filter(|client| has_unfinished_upload(client))?;
+        let input_end = client.net_input_bytes + unread_bytes(server, client) as u64;
+        Some(Arrival { index, input_end, command_count: client.commands_processed })
+    }
+
+    /// Is the same upload still unfinished, and may this input complete it?
+    pub fn may_complete_upload(&self, server: &Server) -> bool {
+        let Some(client) = server.clients.get_at(self.index) else { return false };
+        // Between two long arguments, the length of the rest is unknown.
+        let missing_bytes_min = missing_bytes(client).unwrap_or(1) as u64;
+        has_unfinished_upload(client)
+            && client.commands_processed == self.command_count
+            && client.net_input_bytes + missing_bytes_min <= self.input_end
+    }
 }
 
 /// Does any upload wait? The event loop then polls, because time alone can end the wait.
@@ -148,12 +168,13 @@ pub(super) fn resume_waiting(server: &mut Server) {
     }
 }
 
-/// Exempts and resumes the waiting client with the next higher ID, or else with the lowest.
+/// Exempts and resumes the waiting client with the next lower ID, or else with the highest. In ascending order, new
+/// connections could prolong a round for ever.
 fn exempt_next(server: &mut Server) {
     let uploads = &server.memory.uploads;
     let candidates = uploads.waiting.iter().filter_map(|&waiter| Some((waiter, waiting_client(server, waiter)?)));
     let candidates = candidates.filter(|(_, client)| !awaits_shard(server, client));
-    let next = candidates.min_by_key(|(_, client)| (Some(client.id) <= uploads.last_exempt, client.id));
+    let next = candidates.max_by_key(|(_, client)| (Some(client.id) < uploads.last_exempt, client.id));
     let Some((waiter, client)) = next else { return };
     let held_bytes = client.usage.unfinished;
     server.memory.uploads.make_exempt(waiter.client, held_bytes);
@@ -234,11 +255,26 @@ fn missing_bytes(client: &Client) -> Option<usize> {
     Some(client.partial.as_ref()?.big.as_ref()?.missing())
 }
 
+fn has_long_argument(client: &Client) -> bool {
+    client.partial.as_ref().is_some_and(|partial| partial.big.is_some() || !partial.bigs.is_empty())
+}
+
+/// Has the client begun an upload whose rest is not in the server's memory?
+fn has_unfinished_upload(client: &Client) -> bool {
+    let is_complete = client.partial.as_ref().is_some_and(|partial| partial.parser.is_complete());
+    has_long_argument(client) && !is_complete && client.queued.is_none()
+}
+
 /// May the rest of a client's long argument have arrived?
 fn has_arrived(server: &Server, client: &Client, missing_bytes: usize) -> bool {
+    missing_bytes <= unread_bytes(server, client)
+}
+
+/// An upper bound of the client's input that has arrived, but has not been read.
+fn unread_bytes(server: &Server, client: &Client) -> usize {
     // A TLS session can hold bytes that have left the socket.
     let session_bytes = if client.flags.has(ClientFlags::TLS) { BACKLOG_MIN } else { 0 };
-    missing_bytes <= server.host.unread_socket_bytes(client.fd) + session_bytes
+    server.host.unread_socket_bytes(client.fd) + session_bytes
 }
 
 fn exceeds_budget(server: &Server, bytes: usize) -> bool {
