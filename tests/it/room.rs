@@ -284,6 +284,23 @@ fn a_large_upload_gets_its_turn_although_smaller_ones_take_all_credit() {
 }
 
 #[test]
+fn an_excess_closes_only_the_clients_that_it_needs() {
+    let mut node = node_with_free_memory(500, &[("maxmemory", "1"), ("working-memory", "16mb")]);
+    let clients: Vec<String> = (0..60).map(|number| number.to_string()).collect();
+    for client in &clients {
+        begin_upload(&mut node, client, 3 * MB);
+    }
+    // Relief aims at 928 MB, and closes clients above 992 MB.
+    for resident_mb in [980, 1000] {
+        node.host.resident_overhead.set(Some(resident_mb * MB - alloc::used_memory()));
+        node.node.server.memory.probe.above = 0;
+        node.turn();
+    }
+    let closed_count = clients.iter().filter(|client| !node.is_connected(client)).count();
+    assert!((23..=25).contains(&closed_count), "{closed_count} clients");
+}
+
+#[test]
 fn a_stalled_upload_is_not_closed() {
     let mut node = node_with_free_memory(24, &[]);
     begin_upload(&mut node, "stalled", 1000);

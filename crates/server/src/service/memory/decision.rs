@@ -155,7 +155,7 @@ pub(super) fn decide(reading: &Reading) -> Decision {
         (Response::LiftCap, 0)
     } else if resident <= high {
         (Response::AllowGrowth(target.saturating_sub(with_copies)), 0)
-    } else if (reading.is_defragmenting || reading.is_freeing) && resident <= critical {
+    } else if (reading.is_defragmenting || reading.is_freeing) && reading.expected_peak() <= critical {
         // The writers wait for that work, which may free enough.
         (Response::AllowGrowth(0), reading.relieved)
     } else {
@@ -238,10 +238,9 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
         (true, true) => resident - relieved,
         (true, false) => 0,
     };
-    // Growing buffers leave unused pages in every turn. If no eviction compensates for them, the next peak is higher.
-    let expected_peak = if reading.is_exhausted { reading.peak } else { resident };
     // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
-    let closes_clients = expected_peak > marks.critical && was_relieved && has_grown;
+    let has_cap_failed = was_relieved || reading.is_exhausted;
+    let closes_clients = reading.expected_peak() > marks.critical && has_cap_failed && has_grown;
     // Many small backlogs hold as much memory as a large one.
     let client_bytes_min = if reading.backlogs > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
@@ -268,6 +267,11 @@ pub(super) fn lowered_cap(reading: &Reading, growth: usize, excess: usize, holdi
 }
 
 impl Reading {
+    /// Growing buffers leave unused pages in every turn. If no eviction compensates for them, the last peak recurs.
+    fn expected_peak(&self) -> usize {
+        if self.is_exhausted { self.peak } else { self.resident }
+    }
+
     fn anonymous(&self) -> usize {
         self.resident.saturating_sub_signed(self.charges.bytes)
     }
@@ -403,8 +407,12 @@ mod tests {
     #[test]
     fn a_critical_peak_before_a_purge_closes_clients_only_if_nothing_can_be_evicted() {
         for (peak_mb, is_exhausted, closes_clients) in [(993, true, true), (993, false, false), (992, true, false)] {
-            let reading = Reading { peak: peak_mb * MB, is_exhausted, ..at(970, 961) };
-            assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min.is_some(), closes_clients);
+            for (relieved_mb, is_freeing) in [(961, false), (0, false), (0, true)] {
+                let reading = Reading { peak: peak_mb * MB, is_exhausted, is_freeing, ..at(970, relieved_mb) };
+                let response = decide(&reading).response;
+                let does_close = matches!(response, Response::Relieve(Relief { client_bytes_min: Some(_), .. }));
+                assert_eq!(does_close, closes_clients, "{reading:?}");
+            }
         }
     }
 

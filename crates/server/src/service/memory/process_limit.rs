@@ -56,7 +56,7 @@ pub(super) fn probe(server: &mut Server) {
         alloc::purge();
         measure_again(&mut reading, &mut *server.host);
     }
-    // Pages that another thread is still purging must cost neither keys nor clients.
+    // Pages that another thread is still purging must cost no keys.
     if matches!(decide(&reading).response, Response::Relieve(relief) if relief.growth > 0) {
         purge_completely();
         measure_again(&mut reading, &mut *server.host);
@@ -76,8 +76,8 @@ pub(super) fn probe(server: &mut Server) {
         Response::Relieve(relief) => {
             let excess = relief::apply(server, &relief);
             if excess == 0 && relief.client_bytes_min.is_some() {
-                // Closing clients has lowered the resident memory. If the same size did not close further ones, each
-                // relief would begin nearer to the limit.
+                // Closing clients lowers the resident memory. If growth to the same size did not close further ones,
+                // each relief would begin nearer to the limit.
                 server.memory.probe.relieved_bytes = reading.relieved;
             } else if relief.growth > 0 && excess > 0 {
                 lower_cap(server, &reading, relief.growth, excess);

@@ -20,7 +20,13 @@ pub(super) fn apply(server: &mut Server, relief: &Relief) -> usize {
     let backlogged = server.clients.iter().filter(|client| !client.out.is_empty()).count();
     let send_buffer_bytes = (server.memory.pressure.charges.socket_bytes / backlogged.max(1)).min(SEND_BUFFER_MAX);
 
-    let excess = close_cursors(&mut server.search, relief.excess);
+    // The clients that an earlier probe of this turn has closed are about to release their memory.
+    let closed = server.clients.iter().filter(|client| client.is_gone());
+    let excess = relief.excess.saturating_sub(closed.map(|client| held_bytes(client, send_buffer_bytes)).sum());
+    if excess == 0 {
+        return 0;
+    }
+    let excess = close_cursors(&mut server.search, excess);
     let stuck = holders(server, send_buffer_bytes, |client| is_stuck(server, client));
     let excess = closing::close_largest(server, stuck, excess, Shortage::ProcessLimit);
     let mut remaining = excess;
