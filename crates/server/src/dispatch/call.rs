@@ -118,6 +118,11 @@ pub(super) fn call(
     let mut dirty_before = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = flags.has(ClientFlags::NO_TOUCH) && command.info.name != "touch";
+    let mut lookups_before = None;
+    if flags.has(ClientFlags::CONSOLE) && command.info.flags.has(Flags::READONLY) {
+        server.keyspace.no_touch = true;
+        lookups_before = Some((server.keyspace.stats.keyspace_hits, server.keyspace.stats.keyspace_misses));
+    }
     let start_us = server.host.mono_us();
     let mut silent = muted.then(Output::muted);
     // A script reads its commands' replies whole. Only its own reply is bounded, by the call that runs it.
@@ -172,6 +177,10 @@ pub(super) fn call(
         }
         Handler::Container(_) => Err(CommandError::Arity(command.info.name.into())),
     };
+    if let Some((hits, misses)) = lookups_before {
+        server.keyspace.stats.keyspace_hits = hits;
+        server.keyspace.stats.keyspace_misses = misses;
+    }
     if unhidden.is_some() {
         server.keyspace.features().is_import = false;
         server.update_write_restrictions();
@@ -276,7 +285,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         tracking::note_command(server, index, id, argv);
     }
     statistics::count(&mut StatsContext::of(server), index, id, argv, us, failed || refused, out_before);
-    if server.metrics.hotkeys.is_next() {
+    if !flags.has(ClientFlags::CONSOLE) && server.metrics.hotkeys.is_next() {
         note_hotkeys(server, index, id, argv, mode, us, out_before);
     }
     let counted = slot_stats::is_on(server).then(|| SlotCost {

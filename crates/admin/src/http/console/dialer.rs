@@ -17,6 +17,7 @@ use crate::connection::{Connection, Stream};
 use crate::http::access::Caller;
 use crate::http::state::State;
 use crate::http::{PendingClient, Shared, lock};
+use crate::state::client::CONSOLE_CLIENT_NAME;
 use crate::{Error, ErrorKind, Fault, Result};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -119,7 +120,8 @@ impl Connector for Dialer {
             connection.reply_bytes_max = REPLY_BYTES_MAX;
             // Authenticate even without a password, because this node's certificate may have logged the connection in
             // as another user.
-            connection.call(&["HELLO", "2", "AUTH", &self.user, &self.password, "SETNAME", "russet-console"]).await?;
+            let hello = ["HELLO", "2", "AUTH", &self.user, &self.password, "SETNAME", CONSOLE_CLIENT_NAME];
+            connection.call(&hello).await?;
             Ok(connection)
         })
     }

@@ -67,6 +67,9 @@ impl ClientIndex {
     }
 }
 
+/// The name that the web console gives its connections in HELLO, which needs no ACL permission.
+pub const CONSOLE_CLIENT_NAME: &str = "russet-console";
+
 bits! {
     /// The kind and state of a client, with the letters that CLIENT LIST shows.
     ClientFlags: u64 {
@@ -138,6 +141,8 @@ bits! {
         IMPORT_SOURCE = 52;
         /// The long arguments of the current request are discarded, because they could never fit.
         OVERSIZED_REQUEST = 53;
+        /// The client's name is `CONSOLE_CLIENT_NAME`. Its reads are not hits, misses, accesses or load on hot keys.
+        CONSOLE = 56;
     }
 }
 
