@@ -22,9 +22,10 @@ use crate::resp::client::write_request;
 
 const COMMANDS_MAX: usize = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const COMMAND_LINE_CLIENT_NAME: &str = "russet-console-command-line";
 
 /// Commands that the console refuses, because they change the connection's user or need a dedicated connection. For
-/// example, an abandoned blocking pop would lose its element.
+/// example, an abandoned blocking pop would lose its element, and WAIT would not cover the preceding write.
 const UNSUPPORTED: &[&str] = &[
     "auth",
     "hello",
@@ -33,6 +34,11 @@ const UNSUPPORTED: &[&str] = &[
     "select",
     "multi",
     "watch",
+    "unwatch",
+    "wait",
+    "waitaof",
+    "readonly",
+    "readwrite",
     "monitor",
     "subscribe",
     "psubscribe",
@@ -43,7 +49,15 @@ const UNSUPPORTED: &[&str] = &[
     "sync",
     "psync",
     "replconf",
+    "client async-replication",
+    "client caching",
+    "client capa",
+    "client import-source",
+    "client no-evict",
+    "client no-touch",
     "client reply",
+    "client setinfo",
+    "client setname",
     "client tracking",
     "cluster syncslots",
     "script debug",
@@ -60,7 +74,9 @@ const UNSUPPORTED: &[&str] = &[
     "bzmove",
 ];
 /// Commands that may change the connection's state, so that the connection is not reused after them.
-const STATEFUL: &[&str] = &["client", "readonly", "asking", "debug"];
+const STATEFUL: &[&str] = &["client", "asking", "debug"];
+/// Commands that affect only the next command, which must therefore be in the same batch.
+const PREFIXES: &[&str] = &["asking"];
 /// Commands that a node may allow only from loopback.
 const PRIVILEGED_ON_LOOPBACK: &[&str] = &["debug", "module", "config set"];
 
@@ -69,6 +85,9 @@ pub(super) struct Batch {
     node: String,
     #[serde(default)]
     db: u32,
+    /// Whether the user typed the commands. Unlike the reads of the views, these count in the cache's statistics.
+    #[serde(default)]
+    is_typed: bool,
     commands: Vec<Vec<String>>,
 }
 
@@ -84,7 +103,8 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     let commands: Option<Vec<Words>> = batch.commands.iter().map(|words| Words::parse(words)).collect();
     let commands = commands.ok_or_else(|| invalid("A command is empty, or has characters above U+00FF"))?;
     let find = |names| commands.iter().find_map(|words| words.find(names)).map(str::to_uppercase);
-    if let Some(name) = find(UNSUPPORTED) {
+    let unused_prefix = commands.last().and_then(|words| words.find(PREFIXES)).map(str::to_uppercase);
+    if let Some(name) = find(UNSUPPORTED).or(unused_prefix) {
         return Err(invalid(&format!("{name} is not available in the console; use a client such as redis-cli")));
     }
     // A hostname may resolve to loopback too.
@@ -96,11 +116,14 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
         return forbid(&format!("{name} is not relayed to {address}, which could mistake you for a local client"));
     }
     let mut connection = session.client.reuse_or_connect(&address).await?;
+    if batch.is_typed {
+        connection.call(&["HELLO", "2", "SETNAME", COMMAND_LINE_CLIENT_NAME]).await?;
+    }
     if batch.db != 0 {
         connection.call(&["SELECT", &batch.db.to_string()]).await?;
     }
     let mut replies = exchange(&mut connection, &commands, charge.clone()).await?;
-    if batch.db == 0 && find(STATEFUL).is_none() {
+    if batch.db == 0 && !batch.is_typed && find(STATEFUL).is_none() {
         session.client.keep(connection);
     }
     let user = user.clone();
