@@ -16,6 +16,8 @@ const COUNTERS = [
   "output_bytes",
 ];
 const SAMPLES_MAX = 360;
+/** The first samples of nodes that start together may be this many rows apart. */
+const START_SKEW_ROWS = 3;
 
 /** Shifts the samples to the browser's clock, because the nodes' clocks may differ. @param {Record<string, string>} info @param {number} nowMs @returns {Sample[]} */
 export function parseSamples(info, nowMs) {
@@ -82,4 +84,22 @@ export function combine(histories, timesMs) {
       ]),
     ]);
   });
+}
+
+/**
+ * Labels the rows that lack a node's history. A start that is only slightly staggered is omitted instead.
+ * @param {(Sample | null)[]} combined
+ * @param {boolean} isSingle Whether the samples are meant to cover only one node.
+ */
+export function findGaps(combined, isSingle) {
+  const isComplete = combined.map((sample) => sample !== null && (isSingle || sample.known_shards >= sample.shards));
+  const firstComplete = isComplete.includes(true) ? isComplete.indexOf(true) : combined.length;
+  const firstSample = combined.findIndex(Boolean);
+  const start = firstSample >= 0 && firstComplete - firstSample > START_SKEW_ROWS ? firstSample : firstComplete;
+  const samples = combined.map((sample, row) => (row < start ? null : sample));
+  const gaps = samples.map((sample, row) => {
+    if (row < start || isComplete[row]) return null;
+    return sample ? `${sample.known_shards} of ${sample.shards} shards` : "no history";
+  });
+  return { samples, gaps, isLateStart: !gaps.slice(firstComplete).some(Boolean) };
 }

@@ -2,7 +2,7 @@ import { callAll, fields, infoRows, nodes, server } from "../api.js";
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
 import { clip, compact, duration, integer, micros, percent, size, time } from "../format.js";
-import { combine, extend, promotions } from "../history.js";
+import { combine, extend, findGaps, promotions } from "../history.js";
 import { empty, facts, heading, incomplete, live, notice, parameterMenu } from "../widgets.js";
 
 /** Zero means that no command ran. The server measures whole microseconds. @param {number} ns */
@@ -134,14 +134,9 @@ export function overview(signal, params) {
     const counted = [...histories.values()].map((history) =>
       history.filter((sample) => isSingle || (sample.is_master && sample.shards !== 0)),
     );
-    const samples = combine(counted, times);
-    const first = samples.findIndex(Boolean);
+    const { samples, gaps, isLateStart } = findGaps(combine(counted, times), isSingle);
     const marks = {
-      gaps: samples.map((sample, row) => {
-        if (!sample) return first >= 0 && row > first ? "no history" : null;
-        const isPartial = !isSingle && sample.known_shards < sample.shards;
-        return isPartial ? `${sample.known_shards} of ${sample.shards} shards` : null;
-      }),
+      gaps,
       failoversMs: [...histories.values()]
         .flatMap(promotions)
         .filter((at) => at > times[0] && at <= end)
@@ -168,7 +163,7 @@ export function overview(signal, params) {
           duration(Math.min(...infos.map(({ info }) => Number(info.uptime_in_seconds)))),
         ],
       ]),
-      legend(marks),
+      legend(marks, isLateStart && errors.length === 0 && all.every((member) => member.is_linked)),
       overloaded.length > 0 && notice("warning", `Overloaded: ${overloaded.join(", ")}.`),
       incomplete(errors),
       withoutHistory.length > 0 &&
@@ -186,16 +181,14 @@ export function overview(signal, params) {
   ];
 }
 
-/** @param {import("../chart.js").Marks} marks */
-function legend({ gaps, failoversMs }) {
+/** @param {import("../chart.js").Marks} marks @param {boolean} isLateStart All nodes are up, and the gaps are at the start. */
+function legend({ gaps, failoversMs }, isLateStart) {
+  const cause =
+    isLateStart && failoversMs.length === 0
+      ? "Some nodes began recording later."
+      : "Partial: a node's history is missing.";
   const entries = [
-    gaps.some(Boolean) &&
-      h(
-        "span",
-        {},
-        h("i", "swatch gap"),
-        "Partial: a node's history is missing. Any dotted lines cover only the other shards.",
-      ),
+    gaps.some(Boolean) && h("span", {}, h("i", "swatch gap"), `${cause} Any dotted lines cover only the other shards.`),
     failoversMs.length > 0 &&
       h("span", {}, h("i", "swatch failover"), `Failover at ${clip(failoversMs.map(time).join(", "), 80)}`),
   ];
