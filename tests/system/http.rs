@@ -38,3 +38,8 @@ fn prometheus_scrapes_a_cluster_and_evaluates_the_rules_and_the_dashboard() {
 fn the_console_works_in_chromium() {
     run_suite_with("RUSSET_TEST_CHROMIUM", "browser");
 }
+
+#[test]
+fn the_console_changes_only_the_data_that_it_shows() {
+    run_suite_with("RUSSET_TEST_CHROMIUM", "editing");
+}

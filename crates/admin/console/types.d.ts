@@ -10,10 +10,11 @@ type Tone = "good" | "warning" | "critical" | "neutral";
 /** Builds a page. `signal` is aborted when the user leaves it. */
 type View = (signal: AbortSignal, params: URLSearchParams) => Child;
 
-interface KeyRef {
-  node: string;
-  db: number;
-  key: Bytes;
+/** What the key list shows about a key: the replies to TYPE, TTL and MEMORY USAGE. */
+interface KeySummary {
+  type: string;
+  ttl?: Reply;
+  memory?: Reply;
 }
 
 interface Member {
@@ -94,6 +95,8 @@ interface Problem {
   tone: Tone;
   label: string;
   message: Child;
+  /** The node that the message reports as unreachable. */
+  unreachableNode?: string;
 }
 
 interface Help {

@@ -24,17 +24,27 @@ export async function request(route, body) {
   const [method, path] = route.split(" ");
   isLoggingOut ||= route === "DELETE session";
   const token = sessionStorage.getItem("token");
+  const timeoutMs = route === "GET state" ? TIMEOUT_MS / 5 : TIMEOUT_MS;
+  const signal = AbortSignal.timeout(timeoutMs);
+  /** @param {string} cause @returns {never} */
+  const fail = (cause) => {
+    throw new Error(route === "POST commands" ? `${cause}. The command may have been executed.` : cause);
+  };
+  const failSilent = () =>
+    fail(`No response from ${location.host}${signal.aborted ? ` within ${timeoutMs / 1000} seconds` : ""}`);
   const response = await fetch(`api/${path}`, {
     method,
     headers: { "content-type": "application/json", ...(token && { "x-russet-token": token }) },
     body: body && JSON.stringify(body),
-    signal: AbortSignal.timeout(route === "GET state" ? TIMEOUT_MS / 5 : TIMEOUT_MS),
-  }).catch(() => {
-    throw new Error(`No response from ${location.host}`);
-  });
-  if (response.ok) return response.json();
+    signal,
+  }).catch(failSilent);
+  const content = await response.text().catch(failSilent);
   if (response.status === 401 && token) endSession(isLoggingOut ? "logout" : "expired");
-  throw new Error((await response.text()).trim());
+  // A reverse proxy reports its own errors with a page.
+  if (response.headers.get("content-type")?.startsWith("text/html") || content === "")
+    fail(`${location.host} replied with HTTP status ${response.status}`);
+  if (!response.ok) throw new Error(content.trim());
+  return JSON.parse(content);
 }
 
 /** Reloading discards everything that the user has seen. @param {"expired" | "logout"} cause */
@@ -46,10 +56,15 @@ export function endSession(cause) {
   location.reload();
 }
 
-/** Error replies are returned, not thrown. @param {string} node @param {Command[]} commands */
-export async function batch(node, commands, db = 0) {
+/**
+ * Error replies are returned, not thrown.
+ * @param {string} node
+ * @param {Command[]} commands
+ * @param {{is_typed?: boolean}} options Only typed commands count in the cache's statistics.
+ */
+export async function batch(node, commands, db = 0, options = {}) {
   if (commands.length === 0) return [];
-  return request("POST commands", { node, db, commands: commands.map((words) => words.map(String)) });
+  return request("POST commands", { node, db, commands: commands.map((words) => words.map(String)), ...options });
 }
 
 /** @param {string} node @param {Command} command */
@@ -57,11 +72,11 @@ export async function call(node, command, db = 0) {
   return checked((await batch(node, [command], db))[0]);
 }
 
-/** Follows cluster redirects. @param {string} node @param {Command} command @param {number} db */
-export async function routed(node, command, db) {
+/** Follows cluster redirects. @param {string} node @param {Command} command @param {number} db @param {Parameters<typeof batch>[3]} [options] */
+export async function routed(node, command, db, options) {
   let commands = [command];
   for (let redirects = 0; ; redirects++) {
-    const reply = (await batch(node, commands, db))[commands.length - 1];
+    const reply = (await batch(node, commands, db, options))[commands.length - 1];
     const redirect = /^(MOVED|ASK) \d+ (.*):(\d+)$/.exec(errorOf(reply) ?? "");
     if (!redirect || redirects === REDIRECTS_MAX) return { node, reply };
     const [, kind, host, port] = redirect;
@@ -82,6 +97,9 @@ export function nodes() {
     .slice(0, server.may_contact_peers ? undefined : 1)
     .sort((a, b) => a.address.localeCompare(b.address, "en", { numeric: true }));
 }
+
+/** Names where a command takes effect. @param {string} node @param {number} db */
+export const describeTarget = (node, db) => (server.mode === "sentinel" ? node : `${node}, database ${db}`);
 
 /** Runs a command on several nodes, and fails only if all of them fail. @param {Member[]} members @param {Command} command */
 export async function callAll(members, command) {

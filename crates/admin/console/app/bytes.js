@@ -1,24 +1,20 @@
 // Converts between byte strings and the text that users read and type. Escapes are those of redis-cli.
 
-const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-/** Characters that are invisible or reorder their neighbours. */
-const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+/** A run of valid UTF-8 characters beyond ASCII, or else one invalid byte. */
+const NON_ASCII =
+  /((?:[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}){1,1000})|[\x80-\xff]/g;
+/** Invisible characters that shape visible ones: joiners within emoji or words, and the tags of a regional flag. */
+const SHAPING =
+  /(?<=[^\p{ASCII}\p{C}])\p{Join_Control}(?=[^\p{ASCII}\p{C}])|\u{1f3f4}[\u{e0030}-\u{e007a}]{2,7}\u{e007f}/u;
+/** Captures other characters that are invisible or reorder their neighbours. */
+const HIDDEN = new RegExp(`${SHAPING.source}|([\\p{Cc}\\p{Cf}\\p{Zl}\\p{Zp}])`, "gu");
 /** @type {Record<string, string>} */
 const ESCAPES = { n: "\n", r: "\r", t: "\t", b: "\b", a: "\x07" };
 
 /** @param {string} text @returns {Bytes} */
 export const encode = (text) =>
   Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
-
-/** Null unless the bytes are UTF-8. @param {Bytes} bytes */
-function decode(bytes) {
-  if (!/[\x80-\xff]/.test(bytes)) return bytes;
-  try {
-    return decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
-  } catch {
-    return null;
-  }
-}
 
 /** @param {Bytes} byte */
 function escapeByte(byte) {
@@ -28,16 +24,32 @@ function escapeByte(byte) {
 
 /** One line of text, from which `parseEscapes` restores the bytes. @param {Bytes} bytes */
 export function display(bytes) {
-  const doubled = bytes.replaceAll("\\", "\\\\");
-  const text = decode(doubled)?.replace(HIDDEN, (hidden) => Array.from(encode(hidden), escapeByte).join(""));
-  return text ?? doubled.replace(/[^ -~]/g, escapeByte);
+  const text = bytes
+    .replaceAll("\\", "\\\\")
+    .replace(NON_ASCII, (match, valid) =>
+      valid ? decoder.decode(Uint8Array.from(match, (byte) => byte.charCodeAt(0))) : escapeByte(match),
+    );
+  return text.replace(HIDDEN, (match, hidden) => (hidden ? Array.from(encode(match), escapeByte).join("") : match));
 }
 
-/** The bytes as text if a text area preserves them, else null. @param {Bytes} bytes */
+/** Like `display`, but keeps the line feeds and tabs. A CRLF stays escaped as a pair. @param {Bytes} bytes */
+export const displayLines = (bytes) => bytes.replace(/(?:[^\n\t]+|(?<=\r)\n)+/g, display);
+
+/** The bytes as text if they need no escapes in a text area, else null. @param {Bytes} bytes */
 export function plainText(bytes) {
-  const text = decode(bytes);
-  return text?.replace(/[\n\t]/g, "").search(HIDDEN) === -1 ? text : null;
+  const parts = bytes.split("\\").map(displayLines);
+  return parts.some((part) => part.includes("\\")) ? null : parts.join("\\");
 }
+
+/** The greatest offset up to `offset` that is not within a UTF-8 character. @param {Bytes} bytes @param {number} offset */
+export function characterBoundary(bytes, offset) {
+  const partial = /[\xc2-\xf4][\x80-\xbf]{0,2}$/.exec(bytes.slice(Math.max(0, offset - 3), offset));
+  return partial && /[\x80-\xbf]/.test(bytes.charAt(offset)) ? offset - partial[0].length : offset;
+}
+
+/** Like `parseEscapes`, but keeps a backslash that begins no escape, as in `App\Models`. @param {string} text */
+export const parseTyped = (text) =>
+  parseEscapes(text.replace(/\\(x[\da-fA-F]{2}|[\\nrtba])?/g, (match, known) => (known ? match : "\\\\")));
 
 /** @param {string} text @returns {Bytes} */
 export function parseEscapes(text) {

@@ -46,7 +46,21 @@ export function time(unixMs) {
 export const counted = (count, noun) => `${integer(count)} ${noun}${count === 1 ? "" : "s"}`;
 
 /** @param {string} text */
-export const clip = (text, lengthMax = 300) => (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
+export const clip = (text, lengthMax = 300) => (text.length > lengthMax ? `${prefix(text, lengthMax)}…` : text);
+
+/** Like `clip`, but states how many lines or characters are missing. @param {string} text @param {number} lengthMax */
+export function truncate(text, lengthMax) {
+  if (text.length <= lengthMax) return text;
+  const lineEnd = text.lastIndexOf("\n", lengthMax);
+  const isByLine = lineEnd > lengthMax / 2;
+  const shown = prefix(text, isByLine ? lineEnd : lengthMax);
+  const count = (/** @type {string} */ part) => (isByLine ? part.split("\n").length : [...part].length);
+  const total = count(text);
+  return `${shown}\n… ${integer(total - count(shown))} of ${counted(total, isByLine ? "line" : "character")} not shown`;
+}
+
+/** Never splits a surrogate pair. @param {string} text @param {number} lengthMax */
+const prefix = (text, lengthMax) => text.slice(0, lengthMax).replace(/[\ud800-\udbff]$/, "");
 
 /** Deeper levels are not indented further, because the output would grow quadratically. */
 const INDENT_LEVELS_MAX = 20;

@@ -47,11 +47,14 @@ export function worstFinding() {
   );
   if (problems.length === 0) return null;
   const mostSevere = problems.filter(({ severity }) => severity === problems[0].severity);
-  const worst = mostSevere.find(({ code }) => URGENT_CODES.includes(code)) ?? mostSevere[0];
+  const urgent = mostSevere.find(({ code }) => URGENT_CODES.includes(code));
+  // A dead node causes other findings, such as a master without a replica.
+  const worst = urgent ?? mostSevere.find(({ code }) => code === "unreachable") ?? mostSevere[0];
   const others = problems.length - 1;
   return {
     tone: worst.severity === "critical" ? "critical" : "warning",
     label: counted(problems.length, "problem"),
+    unreachableNode: worst.code === "unreachable" ? worst.message.split(": ")[0] : undefined,
     message: [
       h("strong", {}, `${worst.message}.`),
       " ",

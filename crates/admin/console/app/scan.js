@@ -7,14 +7,14 @@ const COUNT = 200;
 export class Scan {
   /** @type {unknown[]} */
   errors = [];
-  pending = nodes()
-    .filter((member) => member.owns_keys)
-    .map((member) => ({ node: member.address, cursor: "0", count: COUNT }));
 
-  /** @param {number} db @param {Command} options MATCH and TYPE. */
-  constructor(db, options) {
+  /** @param {number} db @param {Command[]} filters Each master is scanned once with each of these MATCH and TYPE options. */
+  constructor(db, filters) {
     this.db = db;
-    this.options = options;
+    const masters = nodes().filter((member) => member.owns_keys);
+    this.pending = masters.flatMap(({ address }) =>
+      filters.map((options) => ({ node: address, options, cursor: "0", count: COUNT })),
+    );
   }
 
   get isDone() {
@@ -27,7 +27,7 @@ export class Scan {
     if (!next) return;
     try {
       const [cursor, page] = list(
-        await call(next.node, ["SCAN", next.cursor, "COUNT", next.count, ...this.options], this.db),
+        await call(next.node, ["SCAN", next.cursor, "COUNT", next.count, ...next.options], this.db),
       );
       const keys = list(page).map(text);
       for (let start = 0; start < keys.length; start += COUNT) await visit(next.node, keys.slice(start, start + COUNT));

@@ -2,6 +2,7 @@
 
 import { call, endSession, infoRows, request, server } from "./api.js";
 import { fill, h, poll, refresh } from "./dom.js";
+import { confirmDiscard, drafts } from "./editor.js";
 import { clip, counted, duration } from "./format.js";
 import { latestFindings, mayCheck, watchFindings, worstFinding } from "./health.js";
 import { commandLine } from "./views/command-line.js";
@@ -26,7 +27,9 @@ export function showShell() {
   const home = pages.find((page) => page.view === keys && !server.may_run_info) ?? pages[0];
   const links = pages.map((page) => h("a", { href: page.path }, page.title));
   const [health, banners, main] = [h("span"), h("div", "banners"), h("main", { tabIndex: -1 })];
-  const logOut = () => request("DELETE session").finally(() => endSession("logout"));
+  const logOut = async () => {
+    if (await confirmDiscard(main)) await request("DELETE session").finally(() => endSession("logout"));
+  };
   const bar = h(
     "header",
     "bar",
@@ -52,12 +55,23 @@ export function showShell() {
     const page = pages.find((page) => page.path === path) ?? home;
     const focusedId = document.activeElement?.id;
     for (const link of links) link.ariaCurrent = link.hash === page.path ? "page" : null;
-    document.querySelector("dialog")?.close();
+    for (const dialog of document.querySelectorAll("dialog")) dialog.close();
     document.title = `${page.title} · Russet`;
     fill(main, page.view(visit.signal, new URLSearchParams(query)));
     (focusedId ? document.getElementById(focusedId) : main.querySelector("input"))?.focus();
   };
-  addEventListener("hashchange", navigate);
+  addEventListener("hashchange", async ({ oldURL, newURL }) => {
+    if (drafts(document).length > 0) {
+      // The URL describes the current view until the user agrees to leave it.
+      history.replaceState(null, "", oldURL);
+      if (!(await confirmDiscard(document))) return;
+      history.replaceState(null, "", newURL);
+    }
+    navigate();
+  });
+  addEventListener("beforeunload", (event) => {
+    if (drafts(document).length > 0) event.preventDefault();
+  });
   navigate();
 
   watchFindings();
@@ -66,10 +80,7 @@ export function showShell() {
       Object.assign(server, await request("GET state"));
       const found = problems(await downMasters());
       refresh(health, healthBadge(found));
-      refresh(
-        banners,
-        found.map(({ tone, message }) => notice(tone, message)),
-      );
+      refresh(banners, banner(found));
     } catch (error) {
       refresh(health, badge("critical", "Disconnected"));
       const advice = server.mode === "cluster" && " The console of any other node shows the same cluster.";
@@ -82,6 +93,18 @@ export function showShell() {
 function healthBadge([worst]) {
   if (worst) return badge(worst.tone, worst.label);
   return mayCheck() && latestFindings() === null ? badge("neutral", "Checking") : badge("good", "Online");
+}
+
+/** One banner for all problems, because most are effects of the same failure. @param {Problem[]} found */
+function banner(found) {
+  const messages = found.map(({ message }) => message).filter(Boolean);
+  return (
+    found.length > 0 &&
+    notice(
+      found[0].tone,
+      messages.map((message) => h("span", "line", message)),
+    )
+  );
 }
 
 /** The most severe first. @param {string[]} masters */
@@ -110,10 +133,11 @@ function problems(masters) {
   const finding = worstFinding();
   if (finding?.tone === "critical") found.push(finding);
   if (down.length > 0) {
+    const unnamed = down.filter((address) => address !== finding?.unreachableNode);
     found.push({
       tone: "warning",
       label: `${counted(down.length, "node")} down`,
-      message: `No response from ${clip(down.join(", "))}.`,
+      message: unnamed.length > 0 && `No response from ${clip(unnamed.join(", "))}.`,
     });
   }
   if (finding?.tone === "warning") found.push(finding);

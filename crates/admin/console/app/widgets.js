@@ -109,8 +109,7 @@ export const facts = (entries) =>
 export const meter = (share) => h("span", "meter", styled(h("i"), { "--share": `${share}%` }), percent(share));
 
 /** A key, value or name from the server. @param {Bytes} bytes */
-export const code = (bytes, lengthMax = 300) =>
-  h("code", "data", clip(display(bytes), lengthMax) || h("em", "note", "(empty)"));
+export const code = (bytes, shorten = clip) => h("code", "data", shorten(display(bytes)) || h("em", "note", "(empty)"));
 
 /** Renders the parts between backticks as code. @param {string} text */
 export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
@@ -133,9 +132,17 @@ export function live(signal, intervalMs, load, className = "") {
   return element;
 }
 
-/** Asks before a destructive action. Cancel has the focus. @param {string} title @param {Child} detail @param {string} action @returns {Promise<boolean>} */
-export function confirmAction(title, detail, action) {
-  const dialog = h("dialog", { ariaLabel: title }, h("h2", {}, title), h("p", {}, detail));
+/**
+ * Asks before a destructive action. Cancel has the focus.
+ * @param {string} title
+ * @param {Child} detail
+ * @param {string} action
+ * @param {string} [target] Where the action takes effect.
+ * @returns {Promise<boolean>}
+ */
+export function confirmAction(title, detail, action, target) {
+  const place = target && h("p", "note", `On ${target}`);
+  const dialog = h("dialog", { ariaLabel: title }, h("h2", {}, title), place, h("p", {}, detail));
   dialog.append(
     h(
       "div",

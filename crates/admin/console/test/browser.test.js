@@ -2,57 +2,14 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect } from "node:net";
-import { after, afterEach, test } from "node:test";
-import { chromium } from "playwright-core";
+import { test } from "node:test";
 import { DIRECTORY, eventually, freePort, SECURE_BUS, startCluster, startNode, TIMEOUT_MS } from "./harness.js";
+import { browser, enter, follow, logIn, openKey, page, press, see } from "./page.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 
 const nodes = await startCluster(1, { requirepass: "secret", ...SECURE_BUS });
 const { cli } = nodes[0];
-const browser = await chromium.launch({
-  executablePath: process.env.RUSSET_TEST_CHROMIUM,
-  args: [
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-proxy-server",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-  ],
-});
-const page = await browser.newPage();
-page.setDefaultTimeout(TIMEOUT_MS);
-/** @type {string[]} */
-const violations = [];
-page.on("pageerror", (error) => violations.push(`${error.stack}`));
-page.on("dialog", (dialog) => violations.push(`alert: ${dialog.message()}`));
-page.on("console", (message) => /Content.Security|Trusted/.test(message.text()) && violations.push(message.text()));
-afterEach(() => assert.deepEqual(violations.splice(0), []));
-after(() => browser.close());
-
-/** @param {string | RegExp} text */
-const see = (text, within = "body") => page.locator(within).getByText(text).first().waitFor();
-/** @param {string} name */
-const press = (name, within = "body") => page.locator(within).getByRole("button", { name, exact: true }).click();
-/** @param {string} name */
-const follow = (name) => page.getByRole("link", { name, exact: true }).click();
-
-/** @param {string} label @param {string} text */
-async function enter(label, text) {
-  await page.getByLabel(label, { exact: true }).fill(text);
-  await page.keyboard.press("Enter");
-}
-
-/** @param {string} user @param {string} password */
-async function logIn(user, password) {
-  await page.getByLabel("User", { exact: true }).fill(user);
-  await enter("Password", password);
-}
-
-/** @param {string} query */
-async function openKey(query, name = query) {
-  await enter("Search keys", query);
-  await page.locator(".keys").getByText(name, { exact: true }).click();
-}
 
 test("a login leads to live figures of the whole cluster", async () => {
   await page.goto(nodes[0].url);
@@ -80,6 +37,7 @@ test("a key on another node is found, edited, given a TTL and deleted", async ()
   await save();
   await see("the key has changed");
   await press("Refresh");
+  await press("Discard");
   await see(/^6$/, ".facts");
   await save();
   await see("Saved.");
@@ -239,6 +197,7 @@ test("the command line has help, follows redirects and asks before it destroys",
   await enter("Command", 'SET "{a}\\xff\\x00" "\\xfe\\r\\n"');
   await see(`Redirected to ${nodes[2].address}`);
   await enter("Command", "flushall");
+  await see("all databases", "dialog");
   await press("Cancel");
   await see("Cancelled");
   await enter("Command", "SINTERSTORE SADD {SADD}none");
@@ -421,6 +380,12 @@ test("a console that is opened after a master's crash", async (t) => {
       await page.mouse.move(0, 0);
       await eventually(async () => assert.doesNotMatch(await chart.innerText(), /shards/));
     }
+  });
+
+  await t.test("reports the dead node once", async () => {
+    await see(`${crashed.address}: `, ".banners");
+    assert.equal(await page.locator(".banners .notice").count(), 1);
+    assert.doesNotMatch(await page.locator(".banners").innerText(), /No response from/);
   });
 
   await t.test("shows the remedies first", async () => {

@@ -4,9 +4,21 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { afterEach, test } from "node:test";
-import { display, parseEscapes, quote, splitArguments } from "../app/bytes.js";
-import { combine, extend, parseSamples } from "../app/history.js";
 import {
+  characterBoundary,
+  display,
+  displayLines,
+  encode,
+  parseEscapes,
+  parseTyped,
+  plainText,
+  quote,
+  splitArguments,
+} from "../app/bytes.js";
+import { clip, truncate } from "../app/format.js";
+import { combine, extend, findGaps, parseSamples } from "../app/history.js";
+import {
+  createCertificate,
   DIRECTORY,
   eventually,
   freePort,
@@ -348,10 +360,7 @@ test("only members are contacted, and they get a password only if the bus is aut
 });
 
 test("with mutual TLS, the console needs a certificate and the probes do not", async () => {
-  const [crt, key] = [join(DIRECTORY, "tls.crt"), join(DIRECTORY, "tls.key")];
-  const options =
-    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node -addext subjectAltName=IP:127.0.0.1";
-  await run("openssl", [...options.split(" "), "-out", crt, "-keyout", key]);
+  const { crt, key } = await createCertificate();
   const directives = {
     "http-tls": "yes",
     "tls-cluster": "yes",
@@ -410,12 +419,53 @@ test("any bytes survive being displayed and typed again", () => {
     String.fromCharCode(...Array(256).keys()),
     "\xef\xbb\xbf\xc3\xa9\\x41\r\n",
     "\xe2\x80\xae",
+    "\xed\xa0\x80\xc0\x80\xf4\x90\x80\x80\xe4\xb8",
     "",
   ]) {
     assert.equal(parseEscapes(display(bytes)), bytes);
+    assert.equal(parseTyped(displayLines(bytes)), bytes);
     assert.deepEqual(splitArguments(`SET ${quote(bytes)} 'a b'`), ["SET", bytes, "a b"]);
   }
   assert.throws(() => splitArguments('GET "a'), /quotes/);
+});
+
+test("only invalid bytes and invisible characters are escaped, and text is cut between characters", () => {
+  assert.equal(displayLines(`${encode("中文\n\t")}\xff${encode("é")}`), "中文\n\t\\xffé");
+  const flag = "\u{1f3f4}\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}";
+  for (const text of ["👩\u200d💻", "❤\ufe0f\u200d🔥", "می\u200cرود", flag, "a\\b\n"])
+    assert.equal(plainText(encode(text)), text);
+  for (const text of ["ad\u200dmin", "中\u202e文", "a\r\n"]) assert.equal(plainText(encode(text)), null);
+  const bytes = encode("a😀b");
+  assert.deepEqual(
+    [1, 2, 3, 4, 5, 6].map((offset) => characterBoundary(bytes, offset)),
+    [1, 1, 1, 1, 5, 6],
+  );
+  assert.equal(clip("a😀", 2), "a…");
+  assert.equal(truncate("😀😀😀", 3), "😀\n… 2 of 3 characters not shown");
+  assert.equal(truncate("abc", 3), "abc");
+});
+
+test("a staggered start is no gap in the history, unlike a later loss", () => {
+  /** @param {number[]} counts The known shards of each row. */
+  const describe = (counts) => {
+    const { gaps, isLateStart } = findGaps(
+      counts.map((count) => (count ? { known_shards: count, shards: 3 } : null)),
+      false,
+    );
+    return [gaps.filter(Boolean).length, isLateStart];
+  };
+  assert.deepEqual(describe([0, 0]), [0, true]);
+  assert.deepEqual(describe([0, 1, 2, 3, 3]), [0, true]);
+  assert.deepEqual(describe([0, 1, 1, 1, 1, 3]), [4, true]);
+  assert.deepEqual(describe([0, 3, 2, 0, 3]), [2, false]);
+});
+
+test("commands whose effect would end with their connection are refused", async () => {
+  const { commands } = await logIn(await startNode());
+  for (const line of ["READONLY", "readwrite", "ASKING", "CLIENT SETNAME a", "CLIENT NO-TOUCH ON", "WAIT 0 0"])
+    await expect(commands(line), 400, /not available/);
+  await expect(commands("CLIENT GETNAME; CLIENT UNPAUSE"), 200, /russet-console.*OK/);
+  await expect(commands("ASKING; PING"), 200, /PONG/);
 });
 
 test("histories are summed despite clock skew and stalls", () => {

@@ -122,3 +122,12 @@ export async function startCluster(replicas, directives = {}, toolOptions = []) 
   await run(RUSSET, ["cluster", "create", ...nodes.map((node) => node.address), ...options]);
   return nodes;
 }
+
+/** Creates a self-signed certificate for 127.0.0.1, and returns the paths of its files. */
+export async function createCertificate() {
+  const [crt, key] = [join(DIRECTORY, "tls.crt"), join(DIRECTORY, "tls.key")];
+  const options =
+    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node -addext subjectAltName=IP:127.0.0.1";
+  await run("openssl", [...options.split(" "), "-out", crt, "-keyout", key]);
+  return { crt, key };
+}

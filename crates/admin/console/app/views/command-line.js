@@ -1,7 +1,7 @@
-import { errorOf, nodes, request, routed, server, session, text } from "../api.js";
+import { describeTarget, errorOf, nodes, request, routed, server, session, text } from "../api.js";
 import { display, plainText, quote, splitArguments } from "../bytes.js";
 import { fill, h } from "../dom.js";
-import { clip } from "../format.js";
+import { truncate } from "../format.js";
 import {
   button,
   card,
@@ -21,6 +21,8 @@ const OUTPUT_LENGTH_MAX = 200_000;
 const INTRODUCTION =
   "Cluster redirects are followed. ↑ and ↓ recall commands, Tab completes a name, HELP searches the reference.";
 
+/** Where commands run. It lasts as long as the transcript, which shows how it was chosen. */
+const target = { node: "", db: 0 };
 /** Kept in memory only, because commands may contain secrets. @type {string[]} */
 const recalled = [];
 const transcript = h(
@@ -28,22 +30,35 @@ const transcript = h(
   { className: "transcript", role: "log", ariaLabel: "Output", tabIndex: 0 },
   h("p", "note", INTRODUCTION),
 );
+const input = h("input", {
+  ariaLabel: "Command",
+  placeholder: "Type a command",
+  autocomplete: "off",
+  autocapitalize: "off",
+  spellcheck: false,
+});
 
 /** @type {View} */
 export function commandLine() {
-  const node = select(
+  target.node ||= server.members[0].address;
+  // The chosen node stays in the menu even if it has left the cluster.
+  const addresses = new Set([...nodes().map(({ address }) => address), target.node]);
+  const nodeMenu = select(
     "Node",
-    nodes().map(({ address }) => [address]),
-    server.members[0].address,
+    [...addresses].map((address) => [address]),
   );
   const database = databaseMenu();
-  const input = h("input", {
-    ariaLabel: "Command",
-    placeholder: "Type a command",
-    autocomplete: "off",
-    autocapitalize: "off",
-    spellcheck: false,
-  });
+  const prompt = h("code", "prompt");
+  /** @param {Partial<typeof target>} change */
+  const retarget = (change) => {
+    Object.assign(target, change);
+    nodeMenu.value = target.node;
+    database.value = `${target.db}`;
+    fill(prompt, target.node, server.mode !== "sentinel" && `[${target.db}]`, "> ");
+  };
+  nodeMenu.onchange = () => retarget({ node: nodeMenu.value });
+  database.onchange = () => retarget({ db: Number(database.value) });
+  retarget({});
   const reference = h("div", "scroll", loading());
   /** @type {Help[]} */
   let commands = [];
@@ -69,9 +84,16 @@ export function commandLine() {
 
   /** @param {string} line @returns {Promise<Child>} */
   const execute = async (line) => {
-    await loaded;
+    // The target is read and changed before the first `await`, so that it is the one that the prompt showed.
+    const { node, db } = target;
     const words = splitArguments(line);
     const [name, ...rest] = words.map((word) => word.toUpperCase());
+    if (name === "SELECT") {
+      if (![...database.options].some((option) => option.value === rest.join(" "))) throw new Error("No such database");
+      retarget({ db: Number(rest[0]) });
+      return "OK";
+    }
+    await loaded;
     if (name === "HELP") {
       const matches = search(commands, rest.join(" ")).map((help) => `${help.name} ${help.syntax}\n  ${help.summary}`);
       return (
@@ -79,20 +101,20 @@ export function commandLine() {
         `HELP takes a command or a group: ${[...new Set(commands.map((help) => help.group))].sort().join(", ")}`
       );
     }
-    if (name === "SELECT") {
-      if (![...database.options].some((option) => option.value === rest.join(" "))) throw new Error("No such database");
-      database.value = rest[0];
-      return "OK";
-    }
     // An unknown name may be a renamed FLUSHALL.
     const needsConfirmation = find(commands, words)?.needs_confirmation ?? true;
-    const question = `Run this ${find(commands, words) ? "" : "unknown "}command on ${node.value}?`;
-    if (needsConfirmation && !(await confirmAction(question, h("code", "data", clip(line)), "Run")))
+    const question = `Run this ${find(commands, words) ? "" : "unknown "}command?`;
+    const detail = [
+      h("code", "data", truncate(line, 1000)),
+      server.mode === "cluster" && h("span", "note line", "A command with a key runs on the master of that key."),
+    ];
+    const scope = name === "FLUSHALL" ? `${node}, all databases` : describeTarget(node, db);
+    if (needsConfirmation && !(await confirmAction(question, detail, "Run", scope)))
       return h("span", "note", "Cancelled");
-    const result = await routed(node.value, words, Number(database.value));
+    const result = await routed(node, words, db, { is_typed: true });
     return [
-      result.node !== node.value && h("span", "note", `Redirected to ${result.node}\n`),
-      h("span", errorOf(result.reply) ? "error" : "", clip(format(result.reply), OUTPUT_LENGTH_MAX)),
+      result.node !== node && h("span", "note", `Redirected to ${result.node}\n`),
+      h("span", errorOf(result.reply) ? "error" : "", truncate(format(result.reply), OUTPUT_LENGTH_MAX)),
     ];
   };
   const submit = async () => {
@@ -101,7 +123,7 @@ export function commandLine() {
     position = recalled.push(line);
     input.value = "";
     const output = h("pre", {}, "…");
-    transcript.append(h("div", {}, h("pre", {}, h("span", "prompt", `${node.value}> `), line), output));
+    transcript.append(h("div", {}, h("pre", {}, h("span", "prompt", prompt.textContent), line), output));
     if (transcript.childElementCount > ENTRIES_MAX) transcript.firstChild?.remove();
     fill(output, await execute(line).catch((error) => h("span", "error", messageOf(error))));
     transcript.scrollTop = transcript.scrollHeight;
@@ -124,14 +146,14 @@ export function commandLine() {
   return [
     heading(
       "Command line",
-      nodes().length > 1 && node,
+      addresses.size > 1 && nodeMenu,
       database,
       button("Clear", () => fill(transcript)),
     ),
     h(
       "div",
       "terminal",
-      h("section", "card", transcript, form("controls search", submit, input, h("button", "primary", "Run"))),
+      h("section", "card", transcript, form("controls search", submit, prompt, input, h("button", "primary", "Run"))),
       card("Help", "", reference),
     ),
   ];

@@ -1,19 +1,26 @@
 // Adding, editing and removing the elements of a collection.
 
-import { text } from "../api.js";
+import { list, text } from "../api.js";
 import { h } from "../dom.js";
 import { editDialog, labelledInputs } from "../editor.js";
-import { button, code } from "../widgets.js";
+import { button, code, messageOf } from "../widgets.js";
 
 /**
+ * @typedef {import("./value.js").KeyActions} KeyActions
  * @typedef {[string, ...Command]} Write A command without its key.
  * @typedef {{fields: string[], add: (values: Bytes[]) => Write}} Adder The command replies 0 or null for a duplicate.
- * @typedef {{label: string, column: number, read: string, write: (row: Bytes[], value: Bytes) => Write}} Edit The cell before `column` names the element.
+ * @typedef {(actions: KeyActions, row: Bytes[], value: Bytes) => Promise<unknown>} Save Resolves to a falsy value if the element has changed.
+ * @typedef {{label: string, column: number, read: string, command: string, save: Save}} Edit The cell before `column` names the element.
  * @typedef {Adder & {noun: string, edit?: Edit, remove: (row: Bytes[]) => Write}} Writer Rows are those of value.js.
  */
 
-export const CHANGED = "Not saved: the key has changed since it was loaded.";
-const GONE = "Not saved: the key has expired or was deleted.";
+export const CHANGED = "the key has changed since it was loaded.";
+export const GONE = "the key has expired or was deleted.";
+
+/** Replaces the list element at an index if it has the expected value. With a fourth argument, then removes it. */
+const REPLACE_SCRIPT = `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
+return ARGV[4] and redis.call('LREM', KEYS[1], 1, ARGV[3]) or 1`;
 
 /** @type {Record<string, Writer>} */
 export const WRITERS = {
@@ -21,20 +28,21 @@ export const WRITERS = {
     noun: "field",
     fields: ["Field", "Value"],
     add: (values) => ["HSETNX", ...values],
-    edit: {
-      label: "Value",
-      column: 1,
-      read: "HGET",
-      write: ([field, , ttl], value) =>
-        ttl === "-" ? ["HSET", field, value] : ["HSETEX", "KEEPTTL", "FIELDS", 1, field, value],
-    },
+    edit: { label: "Value", column: 1, read: "HGET", command: "HSET", save: saveField },
     remove: ([field]) => ["HDEL", field],
   },
   list: {
     noun: "element",
     fields: ["Value"],
     add: (values) => ["RPUSH", ...values],
-    edit: { label: "Value", column: 1, read: "LINDEX", write: ([index], value) => ["LSET", index, value] },
+    edit: {
+      label: "Value",
+      column: 1,
+      read: "LINDEX",
+      command: "LSET",
+      save: ({ run, may, evaluate }, [index, element], value) =>
+        may("EVAL") ? evaluate(REPLACE_SCRIPT, index, element, value) : run("LSET", index, value),
+    },
     remove: ([, element]) => ["LREM", 1, element],
   },
   set: {
@@ -47,7 +55,15 @@ export const WRITERS = {
     noun: "member",
     fields: ["Member", "Score"],
     add: ([member, score]) => ["ZADD", "NX", score, member],
-    edit: { label: "Score", column: 2, read: "ZSCORE", write: ([, member], score) => ["ZADD", "XX", score, member] },
+    edit: {
+      label: "Score",
+      column: 2,
+      read: "ZSCORE",
+      command: "ZADD",
+      // ZADD replies 0 both for an unchanged score and for a missing member.
+      save: async ({ run }, [, member], score) =>
+        (await run("ZADD", "XX", "CH", score, member)) || run("ZSCORE", member),
+    },
     remove: ([, member]) => ["ZREM", member],
   },
   stream: {
@@ -58,43 +74,83 @@ export const WRITERS = {
   },
 };
 
-/** @param {Writer} writer @param {import("./value.js").KeyActions} actions */
-export function addButton({ noun, fields, add, remove }, { run, may, saved }) {
+/** @param {Writer} writer @param {KeyActions} actions */
+export function addButton({ noun, fields, add, remove }, { run, may, saved, target }) {
   const open = () => {
     const inputs = labelledInputs(fields);
-    editDialog(`Add ${noun}`, inputs.elements, async () => {
+    editDialog(`Add ${noun}`, target(), inputs.elements, async () => {
       const values = inputs.read();
       // XADD replies with the ID of its entry. Every other element is named by its first value.
       const undo = (/** @type {Reply} */ reply) => remove([typeof reply === "string" ? reply : values[0], values[0]]);
-      if (!(await writeExisting(run, add(values), undo))) throw new Error(`This ${noun} already exists.`);
+      if (!(await writeExisting(run, add(values), undo))) throw new Error(`this ${noun} already exists.`);
       await saved();
     });
   };
   return may(add([])[0]) && button(`Add ${noun}`, open);
 }
 
-/** @param {Writer} writer @param {import("./value.js").KeyActions} actions @param {Bytes[]} row */
-export function rowButtons({ noun, edit, remove }, { run, may, change, saved }, row) {
+/** @param {Writer} writer @param {KeyActions} actions @param {Bytes[]} row @param {Bytes[][]} page All rows that are shown. */
+export function rowButtons(writer, actions, row, page) {
+  const { noun, edit, remove } = writer;
+  const { run, may, change, saved, target, refuse } = actions;
+  const isList = writer === WRITERS.list;
   /** @param {Edit} edit */
-  const open = ({ label, column, read, write }) => {
+  const open = ({ label, column, read, save }) => {
     const [name, original] = row.slice(column - 1);
     const inputs = labelledInputs([label], [original]);
-    editDialog(`Edit ${noun}`, [code(name), inputs.elements], async () => {
+    editDialog(`Edit ${noun}`, target(), [code(name), inputs.elements], async () => {
+      if (isList) await checkListPage(actions, page);
       const current = await run(read, name);
-      if (current === null || text(current) !== original) throw new Error(CHANGED);
-      await writeExisting(run, write(row, inputs.read()[0]), () => remove(row));
+      if (current === null || text(current) !== original) await refuse();
+      if (!(await save(actions, row, inputs.read()[0]))) await refuse();
       await saved();
     });
   };
   const removal = remove(row);
-  const question = removal[0] === "LREM" ? "Remove the first element with this value?" : `Remove this ${noun}?`;
+  const apply = async () => {
+    const count = isList ? await removeListRow(actions, row, page) : await run(...removal);
+    if (!count) await refuse();
+  };
+  const question = isList ? `Remove the element at index ${row[0]}?` : `Remove this ${noun}?`;
   return h(
     "span",
     "row-actions",
-    edit && may(edit.write(row, "")[0]) && button("Edit", () => open(edit)),
-    may(removal[0]) &&
-      button("Remove", () => change(question, "Remove", () => run(...removal), `${removal.at(-1)}`), "caution"),
+    edit && may(edit.command) && button("Edit", () => open(edit)),
+    may(removal[0]) && button("Remove", () => change(question, "Remove", apply, `${removal.at(-1)}`), "caution"),
   );
+}
+
+/** Keeps the TTL that the field has now, which may differ from the one that is shown. @type {Save} */
+async function saveField({ run, may }, [field], value) {
+  /** Older servers lack HSETEX and HTTL. @param {unknown} error */
+  const ignoreUnknown = (error) => {
+    if (!messageOf(error).startsWith("ERR unknown command")) throw error;
+  };
+  if (may("HSETEX")) {
+    const reply = await run("HSETEX", "FXX", "KEEPTTL", "FIELDS", 1, field, value).catch(ignoreUnknown);
+    if (reply !== undefined) return reply;
+  }
+  const [ttl] = list((await run("HTTL", "FIELDS", 1, field).catch(ignoreUnknown)) ?? null);
+  if (Number(ttl) >= 0) throw new Error("keeping the TTL of this field needs the HSETEX command.");
+  await writeExisting(run, ["HSET", field, value], () => ["HDEL", field]);
+  return true;
+}
+
+/** LREM removes by value, so it serves only for the first of equal elements. @param {KeyActions} actions @param {Bytes[]} row @param {Bytes[][]} page */
+async function removeListRow(actions, [index, element], page) {
+  const { run, may, evaluate } = actions;
+  await checkListPage(actions, page);
+  const firstIndex = await run("LPOS", element, "MAXLEN", Number(index) + 1);
+  if (firstIndex === Number(index)) return run("LREM", 1, element);
+  if (!may("EVAL")) throw new Error("an equal element precedes this one, so its removal needs the EVAL command.");
+  const placeholder = `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+  return evaluate(REPLACE_SCRIPT, index, element, placeholder, "remove");
+}
+
+/** After a shift, an index may hold an equal element, but its neighbours differ. @param {KeyActions} actions @param {Bytes[][]} page */
+async function checkListPage({ run, refuse }, page) {
+  const elements = list(await run("LRANGE", page[0][0], page[page.length - 1][0]));
+  if (page.some(([, element], offset) => elements[offset] !== element)) await refuse();
 }
 
 /**

@@ -53,7 +53,7 @@ export function memory(signal) {
 
   const run = async () => {
     const usage = new Usage(Number(database.value), Number(depth.value));
-    const scan = new Scan(usage.db, []);
+    const scan = new Scan(usage.db, [[]]);
     running = running ? null : usage;
     fill(toggle, running ? "Stop" : "Analyze");
     let renderedAt = 0;
@@ -65,7 +65,7 @@ export function memory(signal) {
       renderedAt = Date.now();
       const keys = counted(usage.count, "key");
       const scope = scan.isDone && scan.errors.length === 0 ? `All ${keys} that you may read` : `A sample of ${keys}`;
-      fill(progress, `${scope}, ${size(usage.bytes)}`);
+      fill(progress, `${scope} in database ${usage.db}, ${size(usage.bytes)}`);
       if (usage.count > 0) refresh(results, incomplete(scan.errors), usage.render());
       else fill(results, scan.errors.length > 0 ? failure(scan.errors[0]) : empty("No keys found"));
       if (isFinished) {

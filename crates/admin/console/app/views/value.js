@@ -1,10 +1,10 @@
 // One key: its value in pages, and the actions that change it.
 
-import { checked, errorOf, list, pairs, permissions, routed, text } from "../api.js";
-import { encode } from "../bytes.js";
+import { checked, describeTarget, list, pairs, permissions, routed, server, text } from "../api.js";
+import { characterBoundary, encode } from "../bytes.js";
 import { fill, h } from "../dom.js";
-import { BINARY_HINT, bytesInput } from "../editor.js";
-import { duration, indentJson, integer, size } from "../format.js";
+import { bytesInput, changeFailure, confirmDiscard, discardDrafts, drafts, ESCAPES_HINT } from "../editor.js";
+import { duration, indentJson, integer, size, truncate } from "../format.js";
 import { JSON_TYPE, typeName } from "../key-types.js";
 import {
   button,
@@ -19,16 +19,35 @@ import {
   notice,
   table,
 } from "../widgets.js";
-import { addButton, CHANGED, rowButtons, WRITERS } from "./elements.js";
+import { addButton, CHANGED, GONE, rowButtons, WRITERS } from "./elements.js";
 
 /**
  * @typedef {(name: string, ...words: Command) => Promise<Reply>} Run Runs a command on the key.
- * @typedef {(question: string, action: string, apply: () => Promise<unknown>, subject?: Bytes) => unknown} Change Confirms, applies and reloads.
- * @typedef {{run: Run, may: (command: string) => boolean, change: Change, saved: () => Promise<void>}} KeyActions
+ * @typedef {keyof typeof OUTCOMES} Action
+ * @typedef {(question: string, action: Action, apply: () => Promise<unknown>, subject?: Bytes) => unknown} Change Confirms, applies and reloads.
  * @typedef {{rows: Bytes[][], next: Bytes | null}} Page
  * @typedef {{length: string, columns: string[], start: Bytes, read: (run: Run, cursor: Bytes, count: number) => Promise<Page>}} Reader
  */
 
+/**
+ * @typedef {object} KeyActions
+ * @property {Run} run
+ * @property {(script: string, ...words: Command) => Promise<Reply>} evaluate Runs a script on the key.
+ * @property {(command: string) => boolean} may
+ * @property {() => string} target Names the key's node and database.
+ * @property {Change} change
+ * @property {() => Promise<void>} saved Reloads, and reports success.
+ * @property {() => Promise<never>} refuse Rejects a change, because the key has changed or is gone.
+ */
+
+/** The messages for the success and the failure of each action. */
+const OUTCOMES = {
+  Overwrite: ["Saved.", "Not saved"],
+  "Set TTL": ["TTL saved.", "Not saved"],
+  "Remove TTL": ["TTL removed.", "Not removed"],
+  Remove: ["Removed.", "Not removed"],
+  Delete: ["Deleted.", "Not deleted"],
+};
 const ROWS_MAX = 100;
 const PAGE_BYTES = 256 * 1024;
 /** Longer strings are paged and read-only. */
@@ -68,9 +87,10 @@ const READERS = {
     columns: ["Offset", "Content"],
     start: "0",
     read: async (run, cursor) => {
-      const end = Number(cursor) + STRING_BYTES;
-      const bytes = text(await run("GETRANGE", cursor, end));
-      return { rows: [[cursor, bytes.slice(0, STRING_BYTES)]], next: bytes.length > STRING_BYTES ? `${end}` : null };
+      const bytes = text(await run("GETRANGE", cursor, Number(cursor) + STRING_BYTES));
+      const length = characterBoundary(bytes, STRING_BYTES);
+      const next = bytes.length > length ? `${Number(cursor) + length}` : null;
+      return { rows: [[cursor, bytes.slice(0, length)]], next };
     },
   },
   hash: {
@@ -135,90 +155,141 @@ const DESCRIPTIONS = {
   "TDIS-TYPE": "TDIGEST.INFO",
 };
 
-/** @param {KeyRef} ref @param {() => void} onDelete */
-export function valuePanel({ node, db, key }, onDelete) {
-  const [status, content] = [h("div"), h("div", { tabIndex: -1 }, loading())];
+/**
+ * @param {number} db
+ * @param {Bytes} key
+ * @param {(summary: KeySummary) => void} onLoad
+ * @param {string} node The last known master of the key. Redirects correct it.
+ */
+export function valuePanel(db, key, onLoad, node = server.members[0].address) {
+  const status = h("div");
   const buttons = h("div", "controls");
+  const summary = h("div", {}, loading());
+  const viewer = h("div");
+  const content = h("div", { tabIndex: -1 }, summary, viewer);
+  const seconds = ttlInput();
+  /** The pages up to the current one, which a change keeps. @type {Bytes[]} */
+  const cursors = [];
+  let loads = 0;
+
   /** @param {Command} command */
   const send = async (command) => {
-    const result = await routed(node, command, db);
-    node = result.node;
-    return result.reply;
+    try {
+      const result = await routed(node, command, db);
+      node = result.node;
+      return result.reply;
+    } catch (error) {
+      // The node may have failed. The serving node redirects the next command to its successor.
+      node = server.members[0].address;
+      throw error;
+    }
   };
   /** @type {Run} */
   const run = async (name, ...words) => checked(await send([name, key, ...words]));
-
-  /** The pages up to the current one, which a change keeps. @type {Bytes[]} */
-  const cursors = [];
+  /** @type {KeyActions["evaluate"]} */
+  const evaluate = async (script, ...words) => checked(await send(["EVAL", script, 1, key, ...words]));
+  /** A read may be repeated, so it finds the key's master at once after a failover. */
+  const readType = async () => {
+    const isAtServingNode = node === server.members[0].address;
+    return text(await run("TYPE").catch((error) => (isAtServingNode ? Promise.reject(error) : run("TYPE"))));
+  };
+  const target = () => describeTarget(node, db);
+  const refuse = async () => {
+    if ((await readType()) !== "none") throw new Error(CHANGED);
+    await reload();
+    throw new Error(GONE);
+  };
   const saved = async (message = "Saved.") => {
     await reload();
-    fill(status, notice("good", message));
+    const labels = drafts(content).map((input) => input.ariaLabel);
+    fill(
+      status,
+      notice("good", message),
+      labels.length > 0 && notice("warning", `Still unsaved: ${labels.join(", ")}.`),
+    );
     content.focus();
   };
   /** @type {Change} */
   const change = async (question, action, apply, subject = key) => {
-    if (!(await confirmAction(question, code(subject), action))) return;
+    if (!(await confirmAction(question, code(subject), action, target()))) return;
+    const [success, refusal] = OUTCOMES[action];
+    fill(status);
     try {
       await apply();
-      await saved(action === "Delete" ? "Deleted." : undefined);
+      await saved(success);
     } catch (error) {
-      fill(status, notice("critical", messageOf(error)));
+      fill(status, changeFailure(error, refusal));
     }
   };
-  const remove = button(
-    "Delete",
-    () =>
-      change("Delete this key?", "Delete", async () => {
-        // UNLINK frees a large value in the background, but the user may have only DEL.
-        if (errorOf(await send(["UNLINK", key]))) await run("DEL");
-        onDelete();
-      }),
-    "caution",
-  );
+  /** @param {string} command */
+  const deleteButton = (command) => {
+    const apply = async () => {
+      if (!(await run(command))) await refuse();
+      discardDrafts(content);
+    };
+    return button("Delete", () => change("Delete this key?", "Delete", apply), "caution");
+  };
 
-  const load = async () => {
-    const type = text(await run("TYPE"));
-    const may = await permissions(db, key);
-    const actions = { run, may, change, saved };
-    const writer = WRITERS[type];
-    fill(buttons, writer && addButton(writer, actions), type !== "none" && (may("UNLINK") || may("DEL")) && remove);
-    if (type === "none") return empty("This key does not exist");
+  /** @param {string} type @param {KeyActions} actions @param {number} length @param {number} memory @returns {Promise<Child>} */
+  const loadViewer = async (type, actions, length, memory) => {
+    if (type === "string" && length <= STRING_BYTES) return stringEditor(text(await run("GET")), actions);
+    if (type === JSON_TYPE)
+      return jsonEditor(actions, async (path) => checked(await send(["JSON.DEBUG", "MEMORY", key, path])));
     const reader = READERS[type];
-    const [ttl, memory] = [Number(await send(["TTL", key])), Number(await send(["MEMORY", "USAGE", key]))];
-    const length = reader && Number(await run(reader.length));
-    const isEditable = type === "string" && Number(length) <= STRING_BYTES;
+    if (!reader)
+      return empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`);
+    const writer = WRITERS[type];
+    const count = Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * length) / memory) || ROWS_MAX);
     return [
-      facts([
-        ["Type", typeName(type)],
-        ["Length", integer(length)],
-        ["Memory", size(memory)],
-        ["TTL", ttl < 0 ? "none" : duration(ttl)],
-        ["Node", node],
-      ]),
-      ttlEditor(actions, ttl),
-      type === "stream" && may("xinfo|groups") && groupTable(await send(["XINFO", "GROUPS", key])),
-      isEditable
-        ? stringEditor(text(await run("GET")), actions)
-        : reader
-          ? pager(
-              reader,
-              run,
-              Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX),
-              cursors,
-              (row) => writer && rowButtons(writer, actions, row),
-            )
-          : type === JSON_TYPE
-            ? jsonEditor(actions, async (path) => checked(await send(["JSON.DEBUG", "MEMORY", key, path])))
-            : empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`),
+      type === "string" && h("p", "body note", `Read-only: the string is longer than ${size(STRING_BYTES)}.`),
+      type === "stream" && actions.may("xinfo|groups") && groupTable(await send(["XINFO", "GROUPS", key])),
+      pager(reader, run, count, cursors, (row, page) => writer && rowButtons(writer, actions, row, page)),
     ];
   };
-  const reload = async () => {
-    fill(status);
-    fill(content, await load().catch(failure));
+  /** @returns {Promise<{key?: KeySummary, buttons?: Child, summary: Child, viewer?: Child}>} */
+  const load = async () => {
+    const type = await readType();
+    if (type === "none") return { key: { type }, summary: empty("This key does not exist") };
+    const may = await permissions(db, key);
+    const actions = { run, evaluate, may, target, change, saved, refuse };
+    const ttl = await send(["TTL", key]);
+    const memory = await send(["MEMORY", "USAGE", key]);
+    const reader = READERS[type];
+    const length = reader ? Number(await run(reader.length)) : NaN;
+    // UNLINK frees a large value in the background, but the user may have only DEL.
+    const deletion = ["UNLINK", "DEL"].find(may);
+    const entries = facts([
+      ["Type", typeName(type)],
+      ["Length", integer(length)],
+      ["Memory", size(Number(memory))],
+      ["TTL", Number(ttl) < 0 ? "none" : duration(Number(ttl))],
+      ["Node", node],
+      ["Database", db],
+    ]);
+    const value = await loadViewer(type, actions, length, Number(memory));
+    return {
+      key: { type, ttl, memory },
+      buttons: [WRITERS[type] && addButton(WRITERS[type], actions), deletion && deleteButton(deletion)],
+      summary: [entries, ttlEditor(actions, Number(ttl), seconds)],
+      viewer: value,
+    };
   };
-  const restart = () => {
+  const reload = async () => {
+    const number = ++loads;
+    fill(status);
+    /** @type {Awaited<ReturnType<typeof load>>} */
+    const loaded = await load().catch((error) => ({ summary: failure(error) }));
+    if (number !== loads) return;
+    if (loaded.key) onLoad(loaded.key);
+    fill(buttons, loaded.buttons);
+    fill(summary, loaded.summary);
+    // An edited value stays, even if its key is gone, so that the user can save or copy it.
+    if (drafts(viewer).length === 0) fill(viewer, loaded.viewer);
+  };
+  const restart = async () => {
+    if (!(await confirmDiscard(viewer))) return;
     cursors.length = 0;
-    reload();
+    await reload();
   };
   reload();
   return [
@@ -238,23 +309,37 @@ function groupTable(reply) {
       ...[group.consumers, group.pending, group.lag].map((count) => integer(count ? Number(count) : null)),
       group["last-delivered-id"],
     ]);
-  return rows.length > 0 && table(["Consumer group", ">Consumers", ">Pending", ">Lag", "Last delivered"], rows);
+  const total = list(reply).length;
+  return [
+    total > 0 && table(["Consumer group", ">Consumers", ">Pending", ">Lag", "Last delivered"], rows),
+    total > ROWS_MAX && h("p", "body note", `The first ${ROWS_MAX} of ${integer(total)} consumer groups.`),
+  ];
 }
 
-/** @param {KeyActions} actions @param {number} ttl */
-function ttlEditor({ run, may, change }, ttl) {
-  const seconds = h("input", {
+function ttlInput() {
+  const label = "TTL in seconds";
+  return h("input", {
+    className: "draft",
     type: "number",
     min: "1",
     required: true,
-    placeholder: "TTL in seconds",
-    ariaLabel: "TTL in seconds",
+    placeholder: label,
+    ariaLabel: label,
   });
+}
+
+/** @param {KeyActions} actions @param {number} ttl @param {HTMLInputElement} seconds Keeps its text across reloads. */
+function ttlEditor({ run, may, change, refuse }, ttl, seconds) {
   const expire = () =>
-    change(`Expire this key in ${duration(seconds.valueAsNumber)}?`, "Set TTL", () =>
-      run("EXPIRE", seconds.valueAsNumber),
-    );
-  const persist = () => change("Keep this key without a TTL?", "Remove TTL", () => run("PERSIST"));
+    change(`Expire this key in ${duration(seconds.valueAsNumber)}?`, "Set TTL", async () => {
+      if (!(await run("EXPIRE", seconds.valueAsNumber))) await refuse();
+      seconds.value = "";
+    });
+  const persist = () =>
+    change("Keep this key without a TTL?", "Remove TTL", async () => {
+      // PERSIST also replies 0 if the key has no TTL any more.
+      if (!(await run("PERSIST")) && text(await run("TYPE")) === "none") await refuse();
+    });
   return form(
     "controls body",
     expire,
@@ -264,20 +349,21 @@ function ttlEditor({ run, may, change }, ttl) {
 }
 
 /** @param {Bytes} original @param {KeyActions} actions */
-function stringEditor(original, { run, may, change }) {
-  const { area, isBinary, read } = bytesInput("String value", original, 12);
-  area.readOnly = !may("SET");
-  const save = async () => {
-    const value = read();
+function stringEditor(original, actions) {
+  const { run, may } = actions;
+  const input = bytesInput("String value", original, 12);
+  const { area } = input;
+  /** @param {Bytes} value */
+  const save = async (value) => {
     const reply = await run("SET", value, "IFEQ", original, "KEEPTTL").catch(async (error) => {
       if (messageOf(error) !== "ERR syntax error") throw error;
       // An older Redis or Valkey node lacks IFEQ.
       return (await run("GET")) === original ? run("SET", value, "XX", "KEEPTTL") : null;
     });
-    if (reply === null) throw new Error(CHANGED);
+    return reply !== null;
   };
-  const editor = valueForm(area, isBinary ? BINARY_HINT : "UTF-8 text. Saving keeps the TTL.", change, save);
-  const formatted = !isBinary && indentJson(area.value);
+  const editor = valueForm(input, !may("SET") && denial("SET"), actions, save);
+  const formatted = !input.isEscaped && indentJson(area.value);
   if (!formatted) return editor;
   // Only the stored text is editable, so that saving never reformats an application's value.
   const view = h("div");
@@ -288,23 +374,44 @@ function stringEditor(original, { run, may, change }) {
   fill(
     view,
     h("div", "body", h("textarea", { value: formatted, rows: 12, readOnly: true, ariaLabel: "Formatted JSON" })),
-    h("footer", "note", "Formatted as JSON.", button(area.readOnly ? "Show as stored" : "Edit as stored", showStored)),
+    h(
+      "footer",
+      "note",
+      "Read-only while formatted as JSON.",
+      button(area.readOnly ? "Show as stored" : "Edit as stored", showStored),
+    ),
   );
   return view;
 }
 
-/** @param {HTMLTextAreaElement} area @param {string} hint @param {Change} change @param {() => Promise<void>} save */
-function valueForm(area, hint, change, save) {
+/** @param {string} command */
+const denial = (command) => `user ${server.user} may not run ${command} on this key`;
+
+/**
+ * @param {ReturnType<typeof bytesInput>} input
+ * @param {string | false} readOnlyReason
+ * @param {KeyActions} actions
+ * @param {(value: Bytes) => Promise<boolean>} save Resolves to false if the stored value has changed.
+ */
+function valueForm({ area, isEscaped, read }, readOnlyReason, { change, refuse }, save) {
+  area.readOnly = Boolean(readOnlyReason);
+  const apply = async () => {
+    const typed = area.value;
+    if (!(await save(read()))) await refuse();
+    area.defaultValue = typed;
+  };
+  const hint = readOnlyReason ? `Read-only: ${readOnlyReason}.` : "Saving keeps the TTL.";
   return form(
     "",
-    () => change("Overwrite this value?", "Overwrite", save),
+    () => change("Overwrite this value?", "Overwrite", apply),
     h("div", "body", area),
-    !area.readOnly && h("footer", "note", hint, h("button", "primary", "Save")),
+    h("footer", "note", isEscaped ? `${ESCAPES_HINT} ${hint}` : hint, !area.readOnly && h("button", "primary", "Save")),
   );
 }
 
 /** Shows the values at a path, unless they are large. Only the whole document is editable. @param {KeyActions} actions @param {(path: Bytes) => Promise<Reply>} sizesAt */
-function jsonEditor({ run, may, change }, sizesAt) {
+function jsonEditor(actions, sizesAt) {
+  const { run, may } = actions;
   const path = h("input", { value: "$", required: true, spellcheck: false, ariaLabel: "JSONPath" });
   const content = h("div", {}, loading());
   const load = async () => {
@@ -314,21 +421,23 @@ function jsonEditor({ run, may, change }, sizesAt) {
     if (bytes > PAGE_BYTES) return empty(`Too large to show: ${size(bytes)}`, "Enter a narrower path, such as $.name.");
     const get = async () => text(await run("JSON.GET", "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ", query));
     const original = await get();
-    const { area, isBinary, read } = bytesInput("JSON value", original, 16);
-    area.readOnly = query !== "." || !may("JSON.SET");
-    return valueForm(area, isBinary ? BINARY_HINT : "Saving keeps the TTL.", change, async () => {
-      if ((await get()) !== original || (await run("JSON.SET", "$", read(), "XX")) === null) throw new Error(CHANGED);
-    });
+    const readOnlyReason = may("JSON.SET") ? query !== "." && "only the path $ is editable" : denial("JSON.SET");
+    /** @param {Bytes} value */
+    const save = async (value) => (await get()) === original && (await run("JSON.SET", "$", value, "XX")) !== null;
+    return valueForm(bytesInput("JSON value", original, 16), readOnlyReason, actions, save);
   };
-  const show = async () => fill(content, await load().catch(failure));
+  const show = async () => {
+    if (await confirmDiscard(content)) fill(content, await load().catch(failure));
+  };
   show();
   return [form("controls body", show, path, h("button", {}, "Show")), content];
 }
 
-/** @param {Reader} reader @param {Run} run @param {number} count Rows per page. @param {Bytes[]} visited Holds the cursors up to the current page. @param {(row: Bytes[]) => Child} buttonsOf */
+/** @param {Reader} reader @param {Run} run @param {number} count Rows per page. @param {Bytes[]} visited Holds the cursors up to the current page. @param {(row: Bytes[], page: Bytes[][]) => Child} buttonsOf */
 function pager(reader, run, count, visited, buttonsOf) {
   const [content, position] = [h("div", "elements", loading()), h("span")];
   const [previous, next] = [h("button", {}, "Previous"), h("button", {}, "Next")];
+  const shorten = (/** @type {string} */ cell) => truncate(cell, 4 * STRING_BYTES);
   /** @param {Bytes[]} cursors Of all pages up to the wanted one. */
   const show = async (cursors) => {
     try {
@@ -337,7 +446,7 @@ function pager(reader, run, count, visited, buttonsOf) {
         content,
         table(
           [...reader.columns, ">"],
-          rows.map((row) => [...row.map((cell) => code(cell, 4 * STRING_BYTES)), buttonsOf(row)]),
+          rows.map((row) => [...row.map((cell) => code(cell, shorten)), buttonsOf(row, rows)]),
         ),
       );
       visited.splice(0, Infinity, ...cursors);
