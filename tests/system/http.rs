@@ -43,3 +43,8 @@ fn the_console_works_in_chromium() {
 fn the_console_changes_only_the_data_that_it_shows() {
     run_suite_with("RUSSET_TEST_CHROMIUM", "editing");
 }
+
+#[test]
+fn the_console_works_over_https_and_behind_a_proxy() {
+    run_suite_with("RUSSET_TEST_CHROMIUM", "access");
+}
