@@ -120,10 +120,6 @@ bits! {
         PROXY = 44, "";
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
-        // The client's current upload has had to wait.
-        UPLOAD_WAITED = 47, "";
-        // The kernel does not enlarge the receive buffer of the client's socket.
-        BUFFER_FROZEN = 48, "";
     }
     unnamed {
         /// A write waits among the requests of a client whose output is paused.
@@ -141,6 +137,10 @@ bits! {
         IMPORT_SOURCE = 52;
         /// The long arguments of the current request are discarded, because they could never fit.
         OVERSIZED_REQUEST = 53;
+        /// The client's current upload has had to wait.
+        UPLOAD_WAITED = 54;
+        /// The kernel does not enlarge the receive buffer of the client's socket.
+        BUFFER_FROZEN = 55;
         /// The client's name is `CONSOLE_CLIENT_NAME`. Its reads are not hits, misses, accesses or load on hot keys.
         CONSOLE = 56;
     }
