@@ -168,3 +168,19 @@ fn every_command_with_keys_is_in_the_table() {
         with_keys.map(|(_, entry)| entry.full_name.as_str()).filter(|name| is_missing(name)).collect();
     assert!(missing.is_empty(), "not in tests/data/keyspace_hits.tsv: {}", missing.join(" "));
 }
+
+#[test]
+fn reads_are_not_counted_only_while_a_client_has_the_name_of_the_console() {
+    let mut node = TestNode::new(&[]);
+    for (naming, is_counted) in [
+        ("HELLO 2 SETNAME russet-console", false),
+        ("CLIENT SETNAME application", true),
+        ("CLIENT SETNAME russet-console", false),
+        ("RESET", true),
+    ] {
+        node.ask(naming);
+        let misses_before = node.node.server.keyspace.stats.keyspace_misses;
+        node.ask("GET absent");
+        assert_eq!(node.node.server.keyspace.stats.keyspace_misses > misses_before, is_counted, "{naming}");
+    }
+}

@@ -119,7 +119,7 @@ pub(super) fn call(
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = flags.has(ClientFlags::NO_TOUCH) && command.info.name != "touch";
     let mut lookups_before = None;
-    if flags.has(ClientFlags::CONSOLE) && command.info.flags.has(Flags::READONLY) {
+    if is_console_read(flags, command.info.flags) {
         server.keyspace.no_touch = true;
         lookups_before = Some((server.keyspace.stats.keyspace_hits, server.keyspace.stats.keyspace_misses));
     }
@@ -252,6 +252,12 @@ struct Call<'a> {
     has_script: bool,
 }
 
+/// The reads of the web console change no statistics of the cache.
+#[inline(always)]
+pub(super) fn is_console_read(client_flags: ClientFlags, command_flags: Flags) -> bool {
+    client_flags.has(ClientFlags::CONSOLE) && command_flags.has(Flags::READONLY)
+}
+
 /// Reports a call to monitors and tracking, counts it, and propagates its writes. `refused` is true if an error has
 /// replaced the reply. Returns what the reply reveals to the client.
 #[inline(always)]
@@ -285,7 +291,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         tracking::note_command(server, index, id, argv);
     }
     statistics::count(&mut StatsContext::of(server), index, id, argv, us, failed || refused, out_before);
-    if !flags.has(ClientFlags::CONSOLE) && server.metrics.hotkeys.is_next() {
+    if !is_console_read(flags, command.info.flags) && server.metrics.hotkeys.is_next() {
         note_hotkeys(server, index, id, argv, mode, us, out_before);
     }
     let counted = slot_stats::is_on(server).then(|| SlotCost {

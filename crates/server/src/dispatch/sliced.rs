@@ -113,8 +113,9 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
     cx.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
     // Skip commands that a script calls, because the script is charged for them as a whole.
     let has_key = !entry.info().keys.is_empty() && !cx.keyspace.for_script;
-    let is_console = cx.clients.get(call.client).is_some_and(|client| client.flags.has(ClientFlags::CONSOLE));
-    let key = if has_key && !is_console { argv.get(1) } else { None };
+    let client_flags = cx.clients.get(call.client).map_or(ClientFlags::NONE, |client| client.flags);
+    let is_exempt = super::call::is_console_read(client_flags, entry.info().flags);
+    let key = if has_key && !is_exempt { argv.get(1) } else { None };
     if let Some(key) = key {
         hotkeys::note_sliced(
             cx.keyspace,

@@ -550,7 +550,8 @@ const CLIENT_SETNAME: Command = Command {
 };
 fn client_setname(cx: &mut ServerContext<'_>) -> CommandResult {
     check_name(cx.argv[2])?;
-    cx.client().name = cx.argv[2].to_vec();
+    let name = cx.argv[2];
+    cx.client().set_name(name);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

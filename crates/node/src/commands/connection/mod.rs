@@ -10,7 +10,7 @@ use crate::resp::{CommandError, Proto};
 use crate::service::disk_stall;
 use crate::service::slot_migration::{MigrationContext, export_redis};
 use crate::spec::*;
-use crate::state::client::{CONSOLE_CLIENT_NAME, transaction};
+use crate::state::client::transaction;
 use crate::state::{
     self, Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, audit, context, permission,
 };
@@ -174,12 +174,7 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
         ));
     }
     if let Some(name) = name {
-        let client = cx.client();
-        client.name = name.to_vec();
-        client.flags = client.flags.without(ClientFlags::CONSOLE);
-        if name == CONSOLE_CLIENT_NAME.as_bytes() {
-            client.flags = client.flags.or(ClientFlags::CONSOLE);
-        }
+        cx.client().set_name(name);
     }
     if let Some(proto) = proto {
         cx.client().proto = proto;
@@ -324,13 +319,12 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
         ClientFlags::ASYNC_REPLICATION,
         ClientFlags::READONLY,
         ClientFlags::IMPORT_SOURCE,
-        ClientFlags::CONSOLE,
     ];
     client.flags = gone.into_iter().fold(client.flags, ClientFlags::without);
     let fresh = Client::default();
     client.db = fresh.db;
     client.proto = fresh.proto;
-    client.name.clear();
+    client.set_name(b"");
     client.fieldsets = None;
     cx.reply.set_proto(Proto::Resp2);
     cx.reply.simple("RESET");

@@ -361,6 +361,15 @@ impl Client {
         fieldsets.map(|(name, set)| name.capacity() + set.memory_bytes + 64).sum()
     }
 
+    /// Sets the name that the client has chosen, and `ClientFlags::CONSOLE` with it.
+    pub fn set_name(&mut self, name: &[u8]) {
+        self.name = name.to_vec();
+        self.flags = self.flags.without(ClientFlags::CONSOLE);
+        if name == CONSOLE_CLIENT_NAME.as_bytes() {
+            self.flags = self.flags.or(ClientFlags::CONSOLE);
+        }
+    }
+
     /// Whether the client will be closed in this turn. False for a client that closes only after its output is written:
     /// that can take arbitrarily long, so CLIENT LIST, CLIENT KILL and limits still apply to it.
     pub fn is_gone(&self) -> bool {
