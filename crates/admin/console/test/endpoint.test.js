@@ -464,6 +464,9 @@ test("commands whose effect would end with their connection are refused", async 
   const { commands } = await logIn(await startNode());
   for (const line of ["READONLY", "readwrite", "ASKING", "CLIENT SETNAME a", "CLIENT NO-TOUCH ON", "WAIT 0 0"])
     await expect(commands(line), 400, /not available/);
+  for (const line of ["XREAD block 0 STREAMS x $", "XREADGROUP GROUP streams c BLOCK 0 STREAMS x >"])
+    await expect(commands(line), 400, /BLOCK is not available/);
+  await expect(commands("XREAD STREAMS block 0; XREADGROUP GROUP block block STREAMS x >"), 200, /NOGROUP/);
   await expect(commands("CLIENT GETNAME; CLIENT UNPAUSE"), 200, /russet-console.*OK/);
   await expect(commands("ASKING; PING"), 200, /PONG/);
 });

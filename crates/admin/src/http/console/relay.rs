@@ -104,7 +104,8 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     let commands = commands.ok_or_else(|| invalid("A command is empty, or has characters above U+00FF"))?;
     let find = |names| commands.iter().find_map(|words| words.find(names)).map(str::to_uppercase);
     let unused_prefix = commands.last().and_then(|words| words.find(PREFIXES)).map(str::to_uppercase);
-    if let Some(name) = find(UNSUPPORTED).or(unused_prefix) {
+    let blocking_option = commands.iter().any(Words::is_blocking_stream_read).then(|| "BLOCK".to_owned());
+    if let Some(name) = find(UNSUPPORTED).or(unused_prefix).or(blocking_option) {
         return Err(invalid(&format!("{name} is not available in the console; use a client such as redis-cli")));
     }
     // A hostname may resolve to loopback too.

@@ -19,4 +19,22 @@ impl Words {
         };
         names.iter().copied().find(|name| name.split(' ').enumerate().all(has))
     }
+
+    /// Is this `XREAD` or `XREADGROUP` with the option `BLOCK`?
+    pub(super) fn is_blocking_stream_read(&self) -> bool {
+        if self.find(&["xread", "xreadgroup"]).is_none() {
+            return false;
+        }
+        let mut words = self.0.iter();
+        while let Some(word) = words.next() {
+            match word.to_ascii_lowercase().as_slice() {
+                b"block" => return true,
+                b"streams" => break,
+                // The names of the group and the consumer follow.
+                b"group" => _ = words.nth(1),
+                _ => {}
+            }
+        }
+        false
+    }
 }
