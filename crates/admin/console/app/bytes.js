@@ -9,6 +9,8 @@ const SHAPING =
   /(?<=[^\p{ASCII}\p{C}])\p{Join_Control}(?=[^\p{ASCII}\p{C}])|\u{1f3f4}[\u{e0030}-\u{e007a}]{2,7}\u{e007f}/u;
 /** Captures other characters that are invisible or reorder their neighbours. */
 const HIDDEN = new RegExp(`${SHAPING.source}|([\\p{Cc}\\p{Cf}\\p{Zl}\\p{Zp}])`, "gu");
+/** A space at either end, a space that looks like the ASCII one, and a variation selector after an ASCII letter. */
+const BLANK = /^\p{Zs}|\p{Zs}$|[^\P{Zs} \u3000]|(?<=[A-Za-z])\p{Variation_Selector}/gu;
 /** @type {Record<string, string>} */
 const ESCAPES = { n: "\n", r: "\r", t: "\t", b: "\b", a: "\x07" };
 
@@ -22,6 +24,9 @@ function escapeByte(byte) {
   return `\\${letter ?? `x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`}`;
 }
 
+/** @param {string} text */
+const escapeText = (text) => Array.from(encode(text), escapeByte).join("");
+
 /** One line of text, from which `parseEscapes` restores the bytes. @param {Bytes} bytes */
 export function display(bytes) {
   const text = bytes
@@ -29,8 +34,11 @@ export function display(bytes) {
     .replace(NON_ASCII, (match, valid) =>
       valid ? decoder.decode(Uint8Array.from(match, (byte) => byte.charCodeAt(0))) : escapeByte(match),
     );
-  return text.replace(HIDDEN, (match, hidden) => (hidden ? Array.from(encode(match), escapeByte).join("") : match));
+  return text.replace(HIDDEN, (match, hidden) => (hidden ? escapeText(match) : match));
 }
+
+/** Like `display`, but also escapes characters that would make two names look equal. @param {Bytes} bytes */
+export const displayName = (bytes) => display(bytes).replace(BLANK, escapeText);
 
 /** Like `display`, but keeps the line feeds and tabs. A CRLF stays escaped as a pair. @param {Bytes} bytes */
 export const displayLines = (bytes) => bytes.replace(/(?:[^\n\t]+|(?<=\r)\n)+/g, display);
@@ -51,6 +59,10 @@ export function characterBoundary(bytes, offset) {
 export const parseTyped = (text) =>
   parseEscapes(text.replace(/\\(x[\da-fA-F]{2}|[\\nrtba])?/g, (match, known) => (known ? match : "\\\\")));
 
+/** Like `parseTyped`, without the escapes of one letter, so that `App\names` has no line feed. @param {string} text */
+export const parseName = (text) =>
+  parseEscapes(text.replace(/\\(x[\da-fA-F]{2}|\\)?/g, (match, known) => (known ? match : "\\\\")));
+
 /** @param {string} text @returns {Bytes} */
 export function parseEscapes(text) {
   return encode(text).replace(/\\(?:x([\da-fA-F]{2})|(.))/gs, (_, hex, other) =>
@@ -61,9 +73,9 @@ export function parseEscapes(text) {
 /** @param {Bytes} bytes */
 export const quote = (bytes) => `"${display(bytes).replaceAll('"', '\\"')}"`;
 
-/** Splits a command line into its arguments. @param {string} line @returns {Bytes[]} */
+/** Splits a command line at spaces and tabs. Other white space belongs to a word. @param {string} line @returns {Bytes[]} */
 export function splitArguments(line) {
-  const words = [...line.matchAll(/\s*(?:"((?:\\.|[^"\\])*)"|'((?:\\'|[^'])*)'|([^\s"']\S*))(?:\s+|$)/gy)];
+  const words = [...line.matchAll(/[ \t]*(?:"((?:\\.|[^"\\])*)"|'((?:\\'|[^'])*)'|([^ \t"'][^ \t]*))(?:[ \t]+|$)/gy)];
   if (words.map(([match]) => match).join("") !== line) throw new Error("Unbalanced quotes");
   return words.map(([, double, single, bare]) =>
     double === undefined ? encode(bare ?? single.replaceAll("\\'", "'")) : parseEscapes(double),

@@ -4,7 +4,8 @@ import { displayLines, encode, parseTyped, plainText } from "./bytes.js";
 import { fill, h } from "./dom.js";
 import { button, confirmAction, form, messageOf, notice } from "./widgets.js";
 
-export const ESCAPES_HINT = "Unprintable bytes are escaped: \\xHH is a byte, \\\\ a backslash.";
+export const ESCAPES_HINT =
+  "Escapes: \\xHH is a byte, \\n \\r \\t \\b \\a are control characters, \\\\ is a backslash.";
 
 /** The inputs of the class `draft` whose text the user has changed and not saved. @param {ParentNode} root */
 export function drafts(root) {
@@ -68,16 +69,28 @@ export function labelledInputs(labels, originals = []) {
  */
 export function editDialog(title, target, content, save) {
   const [dialog, status, submit] = [h("dialog", { ariaLabel: title }), h("div"), h("button", "primary", "Save")];
+  const cancel = button("Cancel", () => dialog.close());
   const attempt = async () => {
     if (submit.disabled) return;
     submit.disabled = true;
+    cancel.disabled = true;
     await save().then(
       () => dialog.close(),
       (error) => fill(status, changeFailure(error)),
     );
     submit.disabled = false;
+    cancel.disabled = false;
   };
-  const cancel = button("Cancel", () => dialog.close());
+  /** @param {Event} event */
+  const dismiss = async (event) => {
+    event.preventDefault();
+    if (!cancel.disabled && (await confirmDiscard(dialog))) dialog.close();
+  };
+  dialog.oncancel = dismiss;
+  // A browser does not let the `cancel` event of a repeated Escape be prevented.
+  dialog.onkeydown = (event) => {
+    if (event.key === "Escape" && !event.isComposing) dismiss(event);
+  };
   const fields = form("", attempt, content, status, h("div", "controls", cancel, submit));
   fill(dialog, h("h2", {}, title), h("p", "note", `On ${target}`), fields);
   dialog.onclose = () => dialog.remove();

@@ -1,7 +1,7 @@
 // Components that several views share.
 
 import { server } from "./api.js";
-import { display } from "./bytes.js";
+import { displayName } from "./bytes.js";
 import { h, linkWith, poll, refresh, styled } from "./dom.js";
 import { clip, percent } from "./format.js";
 
@@ -27,16 +27,19 @@ export const loading = () => h("div", { className: "empty loading", role: "statu
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
 
+/** The message of a failed read, for which it does not matter whether the command was executed. @param {unknown} error */
+const messageOfRead = (error) => messageOf(error).replace(/\s*The command may have been executed\.$/, "");
+
 /** @param {unknown} error */
 export function failure(error) {
-  const [message, denial] = messageOf(error).split("NOPERM ");
+  const [message, denial] = messageOfRead(error).split("NOPERM ");
   return denial ? empty("Not permitted", denial) : empty("Unavailable", message);
 }
 
 /** @param {unknown[]} errors */
 export const incomplete = (errors) =>
   errors.length > 0 &&
-  notice("warning", "Some nodes are missing. ", clip([...new Set(errors.map(messageOf))].join("; ")));
+  notice("warning", "Some nodes are missing. ", clip([...new Set(errors.map(messageOfRead))].join("; ")));
 
 /** @param {string} label @param {() => unknown} onclick */
 export const button = (label, onclick, className = "") => h("button", { type: "button", className, onclick }, label);
@@ -109,7 +112,8 @@ export const facts = (entries) =>
 export const meter = (share) => h("span", "meter", styled(h("i"), { "--share": `${share}%` }), percent(share));
 
 /** A key, value or name from the server. @param {Bytes} bytes */
-export const code = (bytes, shorten = clip) => h("code", "data", shorten(display(bytes)) || h("em", "note", "(empty)"));
+export const code = (bytes, shorten = clip) =>
+  h("code", "data", shorten(displayName(bytes)) || h("em", "note", "(empty)"));
 
 /** Renders the parts between backticks as code. @param {string} text */
 export const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));

@@ -125,6 +125,55 @@ test("Remove removes its own row of a list, unless the rows have shifted", async
   assert.equal(await elements(), "w x y z a b c a", "the list has shifted after the check of the page");
 });
 
+test("Remove of the first of equal elements spares the others if a consumer pops it", async () => {
+  await cli("RPUSH queue a b a c");
+  await visitKey("queue");
+  await before("LREM", () => cli("LPOP queue"));
+  await confirm("Remove", "Remove", row(0));
+  await see("Not removed: the key has changed");
+  assert.equal(await cli("LRANGE queue 0 -1"), "b\na\nc");
+});
+
+test("a dialog asks before Escape discards its input, and stays open during its save", async () => {
+  await cli("HSET session token a");
+  await visitKey("session");
+  await press("Edit");
+  await page.keyboard.press("Escape");
+  await dialog.waitFor({ state: "detached" });
+  await press("Edit");
+  await dialog.getByLabel("Value").fill("b");
+  await page.keyboard.press("Escape");
+  await see("Not saved: Value");
+  await press("Cancel", "dialog:has-text('Discard')");
+  let canCancel = true;
+  await before("HSETEX", async () => {
+    await page.keyboard.press("Escape");
+    canCancel = (await dialog.count()) !== 1 || (await dialog.getByText("Cancel").isEnabled());
+  });
+  await press("Save", "dialog");
+  await see("Saved.");
+  assert.deepEqual([canCancel, await cli("HGET session token")], [false, "b"]);
+});
+
+test("a value cannot be typed into during its save, and a typed TTL outlasts a failed load", async () => {
+  await cli("SET cfg old");
+  await visitKey("cfg");
+  await stringValue.fill("new");
+  let isEditable = true;
+  await before("IFEQ", async () => {
+    isEditable = await stringValue.isEditable();
+  });
+  await confirm("Save", "Overwrite");
+  await see("Saved.");
+  assert.deepEqual([isEditable, await stringValue.isEditable()], [false, true]);
+
+  await ttlInput.fill("5000");
+  await page.route("**/api/commands", (route) => route.abort());
+  await press("Refresh");
+  await see(/^No response from \S+$/, "main");
+  assert.equal(await ttlInput.inputValue(), "5000");
+});
+
 test("saving a field keeps a TTL that it got after it was loaded", async () => {
   await cli("HSET session token a");
   await visitKey("session");
@@ -262,7 +311,7 @@ test("names with backslashes, brackets and question marks are found and created 
     assert.deepEqual(await page.locator(".keys code").allInnerTexts(), [name.replaceAll("\\", "\\\\")], query);
   }
   await press("New key");
-  await dialog.getByLabel("Name").fill("App\\Models\\User:2");
+  await dialog.getByLabel("Name").fill("App\\Models\\names\\x41");
   await dialog.getByLabel("Value").fill("not JSON");
   await dialog.locator("select").selectOption({ label: "JSON" });
   await press("Save", "dialog");
@@ -270,7 +319,7 @@ test("names with backslashes, brackets and question marks are found and created 
   await dialog.locator("select").selectOption({ label: "String" });
   await press("Save", "dialog");
   await dialog.waitFor({ state: "detached" });
-  assert.equal(await cli("GET App\\Models\\User:2"), "not JSON");
+  assert.equal(await cli("GET App\\Models\\namesA"), "not JSON");
 });
 
 test("text stays text, and an editor says why it is read-only", async () => {
@@ -313,6 +362,49 @@ test("the command line says what it refuses, and how much of a reply it omits", 
   assert.match(await type("CLIENT SETNAME me"), /not available/);
   const [, last, missing] = /(\d+)"\n… ([\d,]+) of 30,000 lines not shown$/.exec(await type("LRANGE queue 0 -1")) ?? [];
   assert.equal(Number(last) + Number(missing?.replace(",", "")), 30_000);
+});
+
+test("the command line runs the command that was typed, and no part or join of others", async () => {
+  await cli("MSET", "user:山田\u3000太郎", "1", "user:山田", "2", "keep", "3");
+  await page.goto(`${server.url}/#/command-line`);
+  await type("DEL user:山田\u3000太郎", () => press("Run", "dialog"));
+  assert.equal(await cli("EXISTS", "user:山田\u3000太郎"), "0");
+  const input = page.getByLabel("Command", { exact: true });
+  await page.keyboard.type("PING");
+  assert.equal(await input.inputValue(), "PING", "typing continues after a confirmation");
+  /** @param {string} text */
+  const isPasteAllowed = (text) =>
+    input.evaluate((element, text) => {
+      const clipboardData = new DataTransfer();
+      clipboardData.setData("text/plain", text);
+      return element.dispatchEvent(new ClipboardEvent("paste", { clipboardData, cancelable: true }));
+    }, text);
+  assert.ok(await isPasteAllowed("GET keep\n"));
+  assert.ok(!(await isPasteAllowed("DEL tmp\nGET keep")));
+  await see("Not pasted");
+  assert.equal(await cli("DBSIZE"), "2");
+});
+
+test("Remove and Delete spare what has replaced the data that is shown", async () => {
+  await cli("HSET locks job owner-a");
+  await visitKey("locks");
+  await see("owner-a", ".elements");
+  await cli("HSET locks job owner-b");
+  await confirm("Remove");
+  await see("Not removed: the key has changed");
+  assert.equal(await cli("HGET locks job"), "owner-b");
+  await cli("SET locks text");
+  await confirm("Delete");
+  await see("Not deleted: the key has changed");
+  assert.equal(await cli("GET locks"), "text");
+});
+
+test("names that differ only in blank characters look different", async () => {
+  for (const name of ["cfg", "cfg ", "cfg\u00a0a", "cfg a", "cfg\ufe0f"]) await cli("SET", name, "v");
+  await page.goto(`${server.url}/#/keys`);
+  await see("5 keys");
+  const names = await page.locator(".keys code").allInnerTexts();
+  assert.deepEqual(names.sort(), ["cfg", "cfg a", "cfg\\x20", "cfg\\xc2\\xa0a", "cfg\\xef\\xb8\\x8f"]);
 });
 
 test("a write whose reply is lost is reported as neither saved nor unsaved", async () => {

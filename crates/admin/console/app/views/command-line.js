@@ -118,7 +118,7 @@ export function commandLine() {
     ];
   };
   const submit = async () => {
-    const line = input.value.trim();
+    const line = input.value.replace(/^[ \t]+|[ \t]+$/g, "");
     if (!line) return;
     position = recalled.push(line);
     input.value = "";
@@ -126,6 +126,18 @@ export function commandLine() {
     transcript.append(h("div", {}, h("pre", {}, h("span", "prompt", prompt.textContent), line), output));
     if (transcript.childElementCount > ENTRIES_MAX) transcript.firstChild?.remove();
     fill(output, await execute(line).catch((error) => h("span", "error", messageOf(error))));
+    transcript.scrollTop = transcript.scrollHeight;
+    // After a confirmation, Chromium returns the focus to the input, but not the caret.
+    if (input.matches(":focus")) {
+      input.blur();
+      input.focus();
+    }
+  };
+  // The input would join the lines, and so make the second command the arguments of the first.
+  input.onpaste = (event) => {
+    if (!/[\r\n]/.test(event.clipboardData?.getData("text").trim() ?? "")) return;
+    event.preventDefault();
+    transcript.append(h("pre", "error", "Not pasted: the text has several lines. Enter one command at a time."));
     transcript.scrollTop = transcript.scrollHeight;
   };
   input.oninput = showHelp;

@@ -95,19 +95,26 @@ export function rowButtons(writer, actions, row, page) {
   const { run, may, change, saved, target, refuse } = actions;
   const isList = writer === WRITERS.list;
   /** @param {Edit} edit */
-  const open = ({ label, column, read, save }) => {
+  const checkUnchanged = async ({ column, read }) => {
+    const [name, original] = row.slice(column - 1);
+    const current = await run(read, name);
+    if (current === null || text(current) !== original) await refuse();
+  };
+  /** @param {Edit} edit */
+  const open = (edit) => {
+    const { label, column, save } = edit;
     const [name, original] = row.slice(column - 1);
     const inputs = labelledInputs([label], [original]);
     editDialog(`Edit ${noun}`, target(), [code(name), inputs.elements], async () => {
       if (isList) await checkListPage(actions, page);
-      const current = await run(read, name);
-      if (current === null || text(current) !== original) await refuse();
+      await checkUnchanged(edit);
       if (!(await save(actions, row, inputs.read()[0]))) await refuse();
       await saved();
     });
   };
   const removal = remove(row);
   const apply = async () => {
+    if (edit && !isList && may(edit.read)) await checkUnchanged(edit);
     const count = isList ? await removeListRow(actions, row, page) : await run(...removal);
     if (!count) await refuse();
   };
@@ -136,15 +143,17 @@ async function saveField({ run, may }, [field], value) {
   return true;
 }
 
-/** LREM removes by value, so it serves only for the first of equal elements. @param {KeyActions} actions @param {Bytes[]} row @param {Bytes[][]} page */
+/** LREM removes by value, so without a script it serves only for the first of equal elements. @param {KeyActions} actions @param {Bytes[]} row @param {Bytes[][]} page */
 async function removeListRow(actions, [index, element], page) {
   const { run, may, evaluate } = actions;
   await checkListPage(actions, page);
+  if (["EVAL", "LINDEX", "LSET"].every(may)) {
+    const placeholder = `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+    return evaluate(REPLACE_SCRIPT, index, element, placeholder, "remove");
+  }
   const firstIndex = await run("LPOS", element, "MAXLEN", Number(index) + 1);
   if (firstIndex === Number(index)) return run("LREM", 1, element);
-  if (!may("EVAL")) throw new Error("an equal element precedes this one, so its removal needs the EVAL command.");
-  const placeholder = `removed-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
-  return evaluate(REPLACE_SCRIPT, index, element, placeholder, "remove");
+  throw new Error("an equal element precedes this one, so its removal needs the EVAL command, with LINDEX and LSET.");
 }
 
 /** After a shift, an index may hold an equal element, but its neighbours differ. @param {KeyActions} actions @param {Bytes[][]} page */

@@ -1,12 +1,14 @@
 // Creates a key with its first value. An existing key is never overwritten.
 
 import { checked, describeTarget, permissions, routed, server, text } from "../api.js";
-import { parseTyped } from "../bytes.js";
+import { parseName } from "../bytes.js";
 import { fill, h } from "../dom.js";
-import { drafts, ESCAPES_HINT, editDialog, labelledInputs } from "../editor.js";
+import { drafts, editDialog, labelledInputs } from "../editor.js";
 import { JSON_TYPE, typeName } from "../key-types.js";
 import { button, select } from "../widgets.js";
 import { WRITERS } from "./elements.js";
+
+const NAME_HINT = "Escapes: \\xHH is a byte, \\\\ is a backslash.";
 
 /** @type {Record<string, import("./elements.js").Adder>} */
 const CREATORS = {
@@ -45,14 +47,14 @@ function openDialog(types, db, onCreate) {
     fill(fields, inputs.elements);
     for (const area of fields.querySelectorAll("textarea")) area.value = typed.get(area.ariaLabel) ?? "";
   };
-  const content = [h("label", {}, "Name", name, h("span", "note", ESCAPES_HINT)), h("label", {}, "Type", type), fields];
+  const content = [h("label", {}, "Name", name, h("span", "note", NAME_HINT)), h("label", {}, "Type", type), fields];
   const firstNode = server.members[0].address;
   editDialog(
     "New key",
     describeTarget(server.mode === "cluster" ? "the master of the key" : firstNode, db),
     content,
     async () => {
-      const key = parseTyped(name.value);
+      const key = parseName(name.value);
       const [command, ...words] = CREATORS[type.value].add(inputs.read());
       const { node, reply } = await routed(firstNode, ["TYPE", key], db);
       if (text(checked(reply)) !== "none" || !checked((await routed(node, [command, key, ...words], db)).reply))

@@ -163,7 +163,10 @@ export function overview(signal, params) {
           duration(Math.min(...infos.map(({ info }) => Number(info.uptime_in_seconds)))),
         ],
       ]),
-      legend(marks, isLateStart && errors.length === 0 && all.every((member) => member.is_linked)),
+      legend(
+        marks,
+        isLateStart && errors.length === 0 && withoutHistory.length === 0 && all.every((member) => member.is_linked),
+      ),
       overloaded.length > 0 && notice("warning", `Overloaded: ${overloaded.join(", ")}.`),
       incomplete(errors),
       withoutHistory.length > 0 &&

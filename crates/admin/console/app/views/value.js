@@ -48,6 +48,7 @@ const OUTCOMES = {
   Remove: ["Removed.", "Not removed"],
   Delete: ["Deleted.", "Not deleted"],
 };
+const NAME_LENGTH_MAX = 2000;
 const ROWS_MAX = 100;
 const PAGE_BYTES = 256 * 1024;
 /** Longer strings are paged and read-only. */
@@ -59,6 +60,9 @@ const page = (count, rows, prefix = "") => ({
   rows: rows.slice(0, count),
   next: rows[count] ? prefix + rows[count][0] : null,
 });
+
+/** Long names often differ only at their end. @param {Bytes} name */
+const longCode = (name) => code(name, (shown) => truncate(shown, NAME_LENGTH_MAX));
 
 /** @param {Reply} reply */
 const singles = (reply) => list(reply).map((item) => [text(item)]);
@@ -211,7 +215,7 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
   };
   /** @type {Change} */
   const change = async (question, action, apply, subject = key) => {
-    if (!(await confirmAction(question, code(subject), action, target()))) return;
+    if (!(await confirmAction(question, longCode(subject), action, target()))) return;
     const [success, refusal] = OUTCOMES[action];
     fill(status);
     try {
@@ -221,10 +225,10 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
       fill(status, changeFailure(error, refusal));
     }
   };
-  /** @param {string} command */
-  const deleteButton = (command) => {
+  /** @param {string} command @param {string} type As shown. */
+  const deleteButton = (command, type) => {
     const apply = async () => {
-      if (!(await run(command))) await refuse();
+      if ((await readType()) !== type || !(await run(command))) await refuse();
       discardDrafts(content);
     };
     return button("Delete", () => change("Delete this key?", "Delete", apply), "caution");
@@ -246,7 +250,7 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
       pager(reader, run, count, cursors, (row, page) => writer && rowButtons(writer, actions, row, page)),
     ];
   };
-  /** @returns {Promise<{key?: KeySummary, buttons?: Child, summary: Child, viewer?: Child}>} */
+  /** @returns {Promise<{key?: KeySummary, buttons?: Child, summary: Child, ttlEditor?: () => Child, viewer?: Child}>} */
   const load = async () => {
     const type = await readType();
     if (type === "none") return { key: { type }, summary: empty("This key does not exist") };
@@ -269,8 +273,9 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
     const value = await loadViewer(type, actions, length, Number(memory));
     return {
       key: { type, ttl, memory },
-      buttons: [WRITERS[type] && addButton(WRITERS[type], actions), deletion && deleteButton(deletion)],
-      summary: [entries, ttlEditor(actions, Number(ttl), seconds)],
+      buttons: [WRITERS[type] && addButton(WRITERS[type], actions), deletion && deleteButton(deletion, type)],
+      summary: entries,
+      ttlEditor: () => ttlEditor(actions, Number(ttl), seconds),
       viewer: value,
     };
   };
@@ -282,8 +287,10 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
     if (number !== loads) return;
     if (loaded.key) onLoad(loaded.key);
     fill(buttons, loaded.buttons);
-    fill(summary, loaded.summary);
-    // An edited value stays, even if its key is gone, so that the user can save or copy it.
+    if (loaded.key?.type === "none") seconds.value = "";
+    // A typed TTL stays while the key is unavailable.
+    fill(summary, loaded.summary, loaded.ttlEditor?.() ?? (seconds.value !== "" && h("div", "controls body", seconds)));
+    // An edited value stays even if its key is gone, so that the user can copy it.
     if (drafts(viewer).length === 0) fill(viewer, loaded.viewer);
   };
   const restart = async () => {
@@ -293,7 +300,7 @@ export function valuePanel(db, key, onLoad, node = server.members[0].address) {
   };
   reload();
   return [
-    h("header", {}, h("h2", {}, code(key)), h("div", "controls", button("Refresh", restart), buttons)),
+    h("header", {}, h("h2", {}, longCode(key)), h("div", "controls", button("Refresh", restart), buttons)),
     status,
     content,
   ];
@@ -400,10 +407,16 @@ function valueForm({ area, isEscaped, read }, readOnlyReason, { change, refuse }
     if (!(await save(read()))) await refuse();
     area.defaultValue = typed;
   };
+  // Text that is typed during the save would be an edit of the previous value.
+  const submit = async () => {
+    area.readOnly = true;
+    await change("Overwrite this value?", "Overwrite", apply);
+    area.readOnly = false;
+  };
   const hint = readOnlyReason ? `Read-only: ${readOnlyReason}.` : "Saving keeps the TTL.";
   return form(
     "",
-    () => change("Overwrite this value?", "Overwrite", apply),
+    submit,
     h("div", "body", area),
     h("footer", "note", isEscaped ? `${ESCAPES_HINT} ${hint}` : hint, !area.readOnly && h("button", "primary", "Save")),
   );
