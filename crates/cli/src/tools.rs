@@ -187,6 +187,12 @@ fn convert_files(
     if form.is_some_and(|form| form != Form::Redis) && size.has_arrays {
         eprintln!("Arrays require Redis 8.8 or later: other servers reject a file that contains one.");
     }
+    if form.is_some_and(|form| form != Form::Redis) && size.has_bitmaps {
+        eprintln!(
+            "The target format lacks native bitmaps: they are written as strings. One that is longer than 512 MB is \
+             kept, and other servers then reject the file."
+        );
+    }
     if form.is_some_and(|form| form != Form::Redis) && !catalog.commands_since(&Default::default()).is_empty() {
         eprintln!("The target format lacks search indexes: their definitions are omitted.");
     }

@@ -16,8 +16,11 @@ use crate::session::Session;
 
 const LEGACY_CERTS: &str = "tls-cluster-allow-legacy-certs";
 
+/// No command shows that a server has native bitmaps, so this directive stands in for one.
+pub(super) const BITMAP_DIRECTIVE: &str = "bitmap-default-roaring";
+
 /// Pairs of a type name, as TYPE reports it, and a command whose presence shows that a server can load the type.
-pub(super) const TYPES: [(&str, &str); 16] = [
+pub(super) const TYPES: [(&str, &str); 17] = [
     ("string", "get"),
     ("list", "llen"),
     ("set", "scard"),
@@ -25,6 +28,7 @@ pub(super) const TYPES: [(&str, &str); 16] = [
     ("hash", "hlen"),
     ("stream", "xlen"),
     ("array", "arget"),
+    ("bitmap", BITMAP_DIRECTIVE),
     ("vectorset", "vcard"),
     ("ReJSON-RL", "json.get"),
     ("MBbloom--", "bf.scandump"),
@@ -67,7 +71,9 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
     features.extend(used_commands(migration, master).await?);
     for target in &shard.targets {
         let commands = session.client.call(&target.address, &["COMMAND", "LIST"]).await?;
-        let commands: BTreeSet<String> = commands.elements().iter().map(|name| name.text().to_lowercase()).collect();
+        let directive = session.client.call(&target.address, &["CONFIG", "GET", BITMAP_DIRECTIVE]).await?;
+        let names = commands.elements().iter().chain(directive.elements().first());
+        let commands: BTreeSet<String> = names.map(|name| name.text().to_lowercase()).collect();
         for feature in features.iter().filter(|feature| !commands.contains(&feature.command)) {
             let problem = format!("{} does not support {}", target.address, feature.description);
             match &feature.remedy {

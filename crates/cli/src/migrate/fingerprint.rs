@@ -13,6 +13,8 @@ use crate::admin::{Frame, FrameExt, Result};
 
 const SAMPLE_BYTES: u64 = 1 << 20;
 const SAMPLE_ELEMENTS: u64 = 10_000;
+/// A small bitmap can have billions of set bits.
+const OFFSETS_MAX: u64 = 1 << 20;
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -178,6 +180,8 @@ fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
             let bytes_max = capacity::reply_bytes_max(&database.node_of(&value.key).info);
             (value.bytes <= bytes_max.min(DOCUMENT_BYTES_MAX)).then_some(1)
         }
+        (b"bitmap", Depth::Sample) => Some(value.length.min(SAMPLE_ELEMENTS)),
+        (b"bitmap", _) => Some(value.length.min(OFFSETS_MAX)),
         _ if !value.has_pages() => None,
         (_, Depth::Full { .. } | Depth::Tolerant { .. }) => Some(value.length),
         (b"string", _) => Some(value.length.min(SAMPLE_BYTES)),
@@ -210,6 +214,11 @@ impl Digest {
                 self.ordered.write(&text[16..]);
             }
             (b"string", [text]) => self.ordered.write(text.bytes()),
+            (b"bitmap", _) => {
+                for offset in page {
+                    self.ordered.write_u64(offset.count());
+                }
+            }
             (b"set", _) => {
                 for (index, member) in page.iter().enumerate() {
                     let expire_at = field_expiry.get(index).copied().unwrap_or(-1);

@@ -27,7 +27,8 @@ const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite
     stream-node-max-bytes stream-node-max-entries tcp-keepalive timeout tracking-table-max-keys \
     ts-chunk-size-bytes ts-compaction-policy ts-duplicate-policy ts-encoding ts-ignore-max-time-diff \
     ts-ignore-max-val-diff ts-retention-policy \
-    json-auto-create-deep-paths value-compression zset-max-listpack-entries zset-max-listpack-value";
+    bitmap-default-roaring json-auto-create-deep-paths value-compression zset-max-listpack-entries \
+    zset-max-listpack-value";
 
 type Words = Vec<Vec<u8>>;
 

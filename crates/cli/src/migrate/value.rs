@@ -10,6 +10,8 @@ use crate::admin::{Fields, Frame, FrameExt, Result, size_class};
 
 /// Limits how far a page exceeds its byte budget when large elements follow small ones.
 const PAGE_ELEMENTS_MAX: u64 = 256;
+/// The number of set bits in a page of a bitmap.
+const PAGE_OFFSETS: u64 = 1024;
 /// The protocol's overhead for an element.
 const FRAMING_BYTES: u64 = 16;
 /// The element size that is assumed if the server forbids MEMORY USAGE.
@@ -20,7 +22,7 @@ pub(super) struct Value {
     pub(super) key: Bytes,
     /// The type name, as TYPE reports it.
     pub(super) kind: Bytes,
-    /// The length of a string in bytes, or the number of elements of a collection.
+    /// The length of a string in bytes, the number of set bits of a bitmap, or that of elements of a collection.
     pub(super) length: u64,
     /// The estimated size of a reply that holds the whole value.
     pub(super) bytes: u64,
@@ -72,7 +74,11 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
     }
     for (value, memory) in rest.iter_mut().zip(database.run_tolerating(&["ERR", "NOPERM"]).await?) {
         let per_element = if matches!(memory, Frame::Error(_)) { ELEMENT_BYTES } else { FRAMING_BYTES };
-        let elements = if value.has_pages() { value.length } else { 1 };
+        let elements = match &value.kind[..] {
+            b"bitmap" => value.length.min(PAGE_OFFSETS),
+            _ if value.has_pages() => value.length,
+            _ => 1,
+        };
         value.usage = memory.count();
         value.bytes = memory.count().saturating_add(elements.saturating_mul(per_element));
     }
@@ -192,7 +198,11 @@ impl Value {
 impl<'a> Pages<'a> {
     /// Reads the first `end` elements of an ordered value, and all elements of a set or a hash.
     pub(super) fn new(value: &'a Value, page_bytes: u64, end: u64) -> Pages<'a> {
-        let count = if value.bytes <= page_bytes || value.kind == "string" { page_bytes } else { 1 };
+        let count = match &value.kind[..] {
+            b"bitmap" => PAGE_OFFSETS,
+            kind if value.bytes <= page_bytes || kind == b"string" => page_bytes,
+            _ => 1,
+        };
         Pages { value, page_bytes, offset: 0, end, count, cursor: "0".into(), is_done: false }
     }
 
@@ -211,6 +221,7 @@ impl<'a> Pages<'a> {
         let count = count.format(self.count).as_bytes();
         match (&self.value.kind[..], self.value.bytes <= self.page_bytes) {
             (b"string", _) => database.push("GETRANGE", key, &[first, last]),
+            (b"bitmap", _) => database.push("BITRANGEINTARRAY", key, &[&self.cursor, b"-1", b"BIT", b"LIMIT", count]),
             (b"list", _) => database.push("LRANGE", key, &[first, last]),
             (b"zset", _) => database.push("ZRANGE", key, &[first, last, b"WITHSCORES"]),
             (b"stream", _) => database.push("XRANGE", key, &[&self.cursor, b"+", b"COUNT", count]),
@@ -243,7 +254,9 @@ impl<'a> Pages<'a> {
                 None => self.is_done = true,
             }
         }
-        if !self.is_done && value.kind != "string" {
+        if let Some(Frame::Integer(last_offset)) = page.last() {
+            self.cursor = last_offset.saturating_add(1).to_string().into();
+        } else if !self.is_done && value.kind != "string" {
             let element_bytes = page.iter().map(size).fold(value.bytes / value.length.max(1), u64::max).max(1);
             self.count = (self.page_bytes / element_bytes).min(2 * self.count).min(PAGE_ELEMENTS_MAX);
         }
@@ -264,6 +277,7 @@ fn length_command(kind: &[u8]) -> &'static str {
         b"hash" => "HLEN",
         b"stream" => "XLEN",
         b"array" => "ARCOUNT",
+        b"bitmap" => "BITCOUNT",
         b"vectorset" => "VCARD",
         b"MBbloom--" => "BF.CARD",
         b"trietype0" => "FT.SUGLEN",

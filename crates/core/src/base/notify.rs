@@ -27,6 +27,7 @@ bits! {
         SUBKEYEVENT = 19, "T";
         SUBKEYSPACEITEM = 20, "I";
         SUBKEYSPACEEVENT = 21, "V";
+        BITMAP = 22, "b";
     }
 }
 
@@ -43,7 +44,8 @@ impl Notify {
         .or(Notify::EVICTED)
         .or(Notify::STREAM)
         .or(Notify::MODULE)
-        .or(Notify::ARRAY);
+        .or(Notify::ARRAY)
+        .or(Notify::BITMAP);
 
     /// The flags of a notify-keyspace-events string; None if a letter is unknown.
     pub(crate) fn parse(letters: &str) -> Option<Notify> {
@@ -64,7 +66,7 @@ impl Notify {
         if classes == Notify::ALL_CLASSES {
             text.push('A');
         }
-        let order = "g$lshzxetdaKEmnocSTIV";
+        let order = "g$lshzxetdabKEmnocSTIV";
         for letter in order.chars() {
             let Some((flag, _)) = Notify::ALL.iter().find(|(_, name)| name.starts_with(letter)) else { continue };
             if self.has(*flag) && !(classes == Notify::ALL_CLASSES && Notify::ALL_CLASSES.has(*flag)) {

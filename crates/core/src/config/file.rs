@@ -291,7 +291,6 @@ const SKIPPED: &[&[u8]] = &[
     b"search-",
     b"ts-",
     b"bgsave-default-method",
-    b"bitmap-default-roaring",
     b"cluster-replica-priority",
     b"forkless-",
     b"hotkeys-",

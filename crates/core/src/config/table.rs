@@ -644,6 +644,8 @@ directives! {
         "zset-max-listpack-entries" | "zset-max-ziplist-entries" => zset_max_listpack_entries: u64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Maximum member length in a listpack-encoded sorted set.
         "zset-max-listpack-value" | "zset-max-ziplist-value" => zset_max_listpack_value: u64 = 64, MODIFIABLE, memory(0, LONG_MAX);
+        /// Make SETBIT, BITFIELD and BITOP store native bitmaps instead of strings. A replica ignores it.
+        "bitmap-default-roaring" => bitmap_default_roaring: bool = false, MODIFIABLE;
         /// Maximum size of a sparse HyperLogLog.
         "hll-sparse-max-bytes" => hll_sparse_max_bytes: u64 = 3000, MODIFIABLE, memory(0, LONG_MAX);
         /// Maximum size of a stream node (0 is no limit).

@@ -34,6 +34,8 @@ bits! {
         CLUSTER_HANDSHAKE = 11;
         /// The proxy port generates it by itself, so it is exempt from ACL checks on the proxy's links.
         SENT_BY_PROXY = 12;
+        /// Only a master, an AOF or the source of a slot migration may send it. It is unknown to clients.
+        REPLAY_ONLY = 13;
     }
 }
 

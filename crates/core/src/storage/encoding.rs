@@ -1,7 +1,7 @@
 //! The type and the encoding of a value, which share the first byte of its entry: the *tag*.
 //!
-//! The low four bits hold the type, and the high four the encoding. The types numbered 16 to 31 must be module types:
-//! their encoding field holds `WIDE_MODULE`, and their type field the number less 16.
+//! The low four bits hold the type, and the high four the encoding. The types numbered 16 to 31 must implement
+//! `ModuleValue`: their encoding field holds `WIDE_MODULE`, and their type field the number less 16.
 
 /// The encoding field of a module value whose type number needs a fifth bit.
 const WIDE_MODULE: u8 = 15;
@@ -51,6 +51,7 @@ numbered_enum! {
         Json = 13,
         TimeSeries = 14,
         Suggestions = 15,
+        Bitmap = 16,
     }
 }
 
@@ -89,6 +90,7 @@ impl Type {
             Type::Json => "ReJSON-RL",
             Type::TimeSeries => "TSDB-TYPE",
             Type::Suggestions => "trietype0",
+            Type::Bitmap => "bitmap",
         }
     }
 }

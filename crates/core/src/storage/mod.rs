@@ -8,6 +8,7 @@ mod adoption;
 pub mod alloc;
 pub(crate) mod arena;
 mod array;
+pub(crate) mod bitmap;
 mod block;
 pub(crate) mod compressed;
 mod copies;
@@ -56,6 +57,7 @@ pub use arena::{
     purge_completely, use_data_arena,
 };
 pub use array::{Array, INDEX_MAX, Item, Order, SliceLimits, TEXT_BYTES_MAX};
+pub use bitmap::{Bitmap, BitmapLoader};
 pub use compressed::{Compressed, CompressedRef, Predecessor, Totals};
 pub use copies::{EntryCopies, EntryCopy};
 pub use dict::{Dict, DictCursor, FieldRef};

@@ -1,4 +1,5 @@
 //! The interface of value types that Redis implements as modules. They share one encoding and one `Object` variant.
+//! The newest core types use it too, but have RDB types of their own, whose fields are written without tags.
 //!
 //! To add a type: implement `ModuleValue`, add a variant to `Type`, and follow the compile errors. One asks for the
 //! type's RDB id and loader in `types::module`. Snapshots, DUMP, AOF rewrite, replication, slot migration, lazy freeing,

@@ -62,10 +62,9 @@ impl OwnedEntry {
 
     /// Consumes the entry and passes its value to `store`.
     pub fn into_value<R>(mut self, store: impl FnOnce(NewValue<'_>) -> R) -> R {
-        let type_ = self.read().value_type();
         let encoding = self.read().encoding();
         let taken = match self.read().value() {
-            Value::Object(_) => self.edit().replace_value(type_, NewValue::Int(0)),
+            Value::Object(_) => self.edit().replace_value(Type::String, NewValue::Int(0)),
             _ => None,
         };
         store(match (taken, self.read().value()) {

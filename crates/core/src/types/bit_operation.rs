@@ -1,4 +1,4 @@
-//! BITOP.
+//! The operations of BITOP, and their application to strings.
 
 use std::ops::Deref;
 
@@ -114,6 +114,20 @@ impl Operation {
             b"ONE" => Operation::One,
             _ => return None,
         })
+    }
+
+    /// Whether a bit is set in the result, if `count` of all `source_count` sources have it. `count` is not zero.
+    pub(super) fn sets_bit(self, is_in_first: bool, count: usize, source_count: usize) -> bool {
+        match self {
+            Operation::And => count == source_count,
+            Operation::Or => true,
+            Operation::Xor => count % 2 == 1,
+            Operation::Not => false,
+            Operation::Diff => is_in_first && count == 1,
+            Operation::Diff1 => !is_in_first,
+            Operation::AndOr => is_in_first && count > 1,
+            Operation::One => count == 1,
+        }
     }
 
     /// Does the operation require at least two sources?

@@ -1,9 +1,136 @@
-//! Strings as sequences of bits, and as sequences of integers of any width.
+//! Strings and native bitmaps as sequences of bits, and as sequences of integers of any width.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::base::number;
-use crate::storage::{EntryMut, NewValue, simd};
+use crate::storage::{Bitmap, EntryMut, EntryRef, NewValue, Type, simd};
+
+use super::{native_bitmap, string};
+
+/// A value that the bit commands can read.
+pub enum Bits<'a> {
+    String(Cow<'a, [u8]>),
+    Native(&'a Bitmap),
+}
+
+/// A value that the bit commands can change. It already covers the offsets that they write.
+pub enum BitsMut<'a> {
+    String(&'a mut [u8]),
+    Native(&'a mut Bitmap),
+}
+
+impl<'a> Bits<'a> {
+    /// What a missing key reads as.
+    pub const EMPTY: Bits<'static> = Bits::String(Cow::Borrowed(&[]));
+
+    /// The bits that an entry holds; none if it is neither a string nor a bitmap.
+    #[inline]
+    pub fn of(entry: EntryRef<'a>) -> Option<Bits<'a>> {
+        if entry.value_type() == Type::String {
+            return Some(Bits::String(string::bytes(entry)));
+        }
+        native_bitmap::read(entry).map(Bits::Native)
+    }
+
+    pub fn len_bytes(&self) -> u64 {
+        match self {
+            Bits::String(bytes) => bytes.len() as u64,
+            Bits::Native(bitmap) => bitmap.len_bytes(),
+        }
+    }
+
+    /// Whether a bit is set. Bits past the end are clear.
+    #[inline]
+    pub fn get(&self, offset: u64) -> bool {
+        match self {
+            Bits::String(bytes) => bytes.get((offset / 8) as usize).is_some_and(|byte| byte & mask_of(offset) != 0),
+            Bits::Native(bitmap) => bitmap.get(offset),
+        }
+    }
+
+    /// Counts the set bits in a range, which must be within the value and not empty.
+    pub fn count(&self, bits: Range<u64>) -> u64 {
+        match self {
+            Bits::String(bytes) => count(bytes, bits.start as usize..bits.end as usize),
+            Bits::Native(bitmap) => bitmap.count(bits),
+        }
+    }
+
+    /// Passes the offset of each bit in the range that equals `wanted` to `visit`, until that returns false.
+    pub fn visit_offsets(&self, bits: Range<u64>, wanted: bool, mut visit: impl FnMut(u64) -> bool) {
+        match self {
+            Bits::String(bytes) => {
+                let mut start = bits.start as usize;
+                while let Some(offset) = position(bytes, start..bits.end as usize, wanted)
+                    && visit(offset as u64)
+                {
+                    start = offset + 1;
+                }
+            }
+            Bits::Native(bitmap) if wanted => _ = bitmap.ones(bits).all(visit),
+            Bits::Native(bitmap) => _ = bitmap.zeros(bits).all(visit),
+        }
+    }
+
+    /// The offset of the first bit in the range that equals `wanted`.
+    pub fn position(&self, bits: Range<u64>, wanted: bool) -> Option<u64> {
+        let mut first = None;
+        self.visit_offsets(bits, wanted, |offset| {
+            first = Some(offset);
+            false
+        });
+        first
+    }
+
+    /// Reads the number at a bit offset. Bits past the end read as zero.
+    pub fn field(&self, field: Field, offset: u64) -> i64 {
+        let end = offset + u64::from(field.bits);
+        field.extend_sign(match self {
+            Bits::String(_) => (offset..end).fold(0, |number, bit| number << 1 | u64::from(self.get(bit))),
+            Bits::Native(bitmap) => bitmap.ones(offset..end).fold(0, |number, bit| number | 1 << (end - 1 - bit)),
+        })
+    }
+}
+
+impl BitsMut<'_> {
+    /// Read access.
+    pub fn as_bits(&self) -> Bits<'_> {
+        match self {
+            BitsMut::String(bytes) => Bits::String(Cow::Borrowed(bytes)),
+            BitsMut::Native(bitmap) => Bits::Native(bitmap),
+        }
+    }
+
+    /// Sets or clears a bit. Returns whether it was set.
+    #[inline]
+    pub fn set(&mut self, offset: u64, is_set: bool) -> bool {
+        match self {
+            BitsMut::String(bytes) => {
+                let byte = &mut bytes[(offset / 8) as usize];
+                let was_set = *byte & mask_of(offset) != 0;
+                *byte = if is_set { *byte | mask_of(offset) } else { *byte & !mask_of(offset) };
+                was_set
+            }
+            BitsMut::Native(bitmap) => bitmap.set(offset, is_set),
+        }
+    }
+
+    /// Replaces the number `old` at a bit offset with the low bits of `new`.
+    pub fn replace_field(&mut self, field: Field, offset: u64, old: i64, new: i64) {
+        let mut differing = (old ^ new) as u64 & u64::MAX >> (64 - field.bits);
+        while differing != 0 {
+            let shift = differing.ilog2();
+            self.set(offset + u64::from(field.bits - 1 - shift), new >> shift & 1 == 1);
+            differing ^= 1 << shift;
+        }
+    }
+}
+
+/// Selects the bit of this offset within its byte.
+fn mask_of(offset: u64) -> u8 {
+    0x80 >> (offset % 8)
+}
 
 /// The unit of a range's bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +141,7 @@ pub enum Unit {
 
 /// A string value that is never encoded as an integer.
 pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
-    super::string::new_bytes(bytes, None)
+    string::new_bytes(bytes, None)
 }
 
 /// Modifies the bytes of a string in place, after zero-extending it to at least `len_min` bytes.
@@ -24,17 +151,17 @@ pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOn
 
 /// The range of bit offsets from `start` to `end`, inclusive, in a string of `len_bytes` bytes. A negative bound counts
 /// from the end. None if the range is empty.
-pub fn bit_range(len_bytes: usize, start: i64, end: i64, unit: Unit) -> Option<Range<usize>> {
+pub fn bit_range(len_bytes: u64, start: i64, end: i64, unit: Unit) -> Option<Range<u64>> {
     let scale = if unit == Unit::Byte { 8 } else { 1 };
     let total = (len_bytes * 8 / scale) as i64;
     let clip = |bound: i64| if bound < 0 { (bound + total).max(0) } else { bound };
     let start = clip(start);
     let end = clip(end).min(total - 1);
-    (start <= end).then(|| start as usize * scale..(end as usize + 1) * scale)
+    (start <= end).then(|| start as u64 * scale..(end as u64 + 1) * scale)
 }
 
 /// Counts the set bits in a range, which must be within `bytes`.
-pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
+fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
     let first = bits.start / 8;
     let last = (bits.end - 1) / 8;
     let head = 0xffu8 >> (bits.start % 8);
@@ -47,7 +174,7 @@ pub fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
 }
 
 /// The position of the first bit in the range that equals `wanted`.
-pub fn position(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+fn position(bytes: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
     let skip = if wanted { 0 } else { 0xff };
     let mut at = bits.start;
     while at < bits.end {
@@ -105,28 +232,12 @@ impl Field {
         }
     }
 
-    /// Reads the number at a bit offset. Bits past the end read as zero.
-    pub fn read(self, bytes: &[u8], offset: u64) -> i64 {
-        let mut number = 0u64;
-        for bit in offset..offset + u64::from(self.bits) {
-            let byte = bytes.get((bit >> 3) as usize).copied().unwrap_or(0);
-            number = number << 1 | u64::from(byte >> (7 - (bit & 7)) & 1);
+    /// The number whose low bits are these.
+    fn extend_sign(self, bits: u64) -> i64 {
+        if self.is_signed && self.bits < 64 && bits >> (self.bits - 1) & 1 == 1 {
+            return (bits | u64::MAX << self.bits) as i64;
         }
-        if self.is_signed && self.bits < 64 && number >> (self.bits - 1) & 1 == 1 {
-            return (number | u64::MAX << self.bits) as i64;
-        }
-        number as i64
-    }
-
-    /// Writes the number's low bits at a bit offset, which must be within `bytes`.
-    pub fn write(self, bytes: &mut [u8], offset: u64, number: i64) {
-        for index in 0..self.bits {
-            let bit = offset + u64::from(index);
-            let mask = 128u8 >> (bit & 7);
-            let byte = &mut bytes[(bit >> 3) as usize];
-            let on = number >> (self.bits - 1 - index) & 1 == 1;
-            *byte = if on { *byte | mask } else { *byte & !mask };
-        }
+        bits as i64
     }
 
     fn clip(self, number: i128, overflow: Overflow) -> Option<i64> {
@@ -170,7 +281,8 @@ mod tests {
                 (0..rng.below(40)).map(|_| [0, 0xff, rng.next_u64() as u8][rng.below(3) as usize]).collect();
             let (a, b) = (rng.below(100) as i64 - 50, rng.below(100) as i64 - 50);
             let unit = if rng.below(2) == 0 { Unit::Byte } else { Unit::Bit };
-            let Some(range) = bit_range(bytes.len(), a, b, unit) else { continue };
+            let Some(range) = bit_range(bytes.len() as u64, a, b, unit) else { continue };
+            let range = range.start as usize..range.end as usize;
             assert!(range.start < range.end && range.end <= bytes.len() * 8);
             let bit = |at: usize| bytes[at / 8] >> (7 - at % 8) & 1 == 1;
             assert_eq!(count(&bytes, range.clone()), range.clone().filter(|&at| bit(at)).count() as u64);
@@ -189,8 +301,12 @@ mod tests {
             let mut bytes = vec![rng.next_u64() as u8; 20];
             let (offset, number) = (rng.below(90), rng.next_u64() as i64);
             let fitted = field.fit(number, Overflow::Wrap).unwrap();
-            field.write(&mut bytes, offset, fitted);
-            assert_eq!(field.read(&bytes, offset), fitted, "{field:?}");
+            let mut bitmap = Bitmap::from_bytes(&bytes);
+            for mut bits in [BitsMut::String(&mut bytes), BitsMut::Native(&mut bitmap)] {
+                let old = bits.as_bits().field(field, offset);
+                bits.replace_field(field, offset, old, fitted);
+                assert_eq!(bits.as_bits().field(field, offset), fitted, "{field:?}");
+            }
             let saturated = field.add(fitted, i64::MAX, Overflow::Saturate).unwrap();
             assert!(saturated >= fitted);
         }

@@ -60,7 +60,8 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
         | Type::TDigest
         | Type::Json
         | Type::TimeSeries
-        | Type::Suggestions => mix_module(digest, entry),
+        | Type::Suggestions
+        | Type::Bitmap => mix_module(digest, entry),
     }
     if entry.expire_at().is_some() {
         digest.add(b"!!expire!!");

@@ -20,6 +20,7 @@ mod list_compression;
 mod lookup;
 pub mod module;
 mod name_index;
+pub mod native_bitmap;
 pub mod set;
 mod set_expiry;
 pub mod sketch;

@@ -40,7 +40,14 @@ impl ModuleType {
             Type::Json => Some(json::module_type()),
             Type::TimeSeries => Some(timeseries::module_type()),
             Type::Suggestions => Some(suggestions::module_type()),
-            Type::String | Type::List | Type::Set | Type::Zset | Type::Hash | Type::Stream | Type::Array => None,
+            Type::String
+            | Type::List
+            | Type::Set
+            | Type::Zset
+            | Type::Hash
+            | Type::Stream
+            | Type::Array
+            | Type::Bitmap => None,
         }
     }
 
@@ -75,6 +82,7 @@ pub fn value(entry: EntryRef<'_>) -> Option<&dyn ModuleValue> {
     if let Value::Object(Object::Module(value)) = entry.value() { Some(&**value) } else { None }
 }
 
+#[inline]
 pub(crate) fn read<T: ModuleValue>(entry: EntryRef<'_>) -> Option<&T> {
     (value(entry)? as &dyn Any).downcast_ref()
 }

@@ -458,6 +458,20 @@ impl Db<'_> {
         }
     }
 
+    /// Replaces the value of a key that `lookup_write` has found with its equivalent in another type. That is neither an
+    /// overwrite nor another access.
+    pub fn convert_value(&mut self, key: &[u8], type_: Type, value: NewValue<'_>) -> Option<EntryMut<'_>> {
+        let hash = self.keyspace.hash_of(self.index, key);
+        self.keyspace.before_change(self.index, hash, key);
+        let Keyspace { dbs, policy, events, garbage, .. } = &mut *self.keyspace;
+        let Lookup::Found(mut found) = dbs[usize::from(self.index.0)].lookup(hash, key, |_| true) else { return None };
+        events.notify(Notify::TYPE_CHANGED, "type_changed", key, self.index);
+        if let Some(object) = found.replace_value(type_, value) {
+            garbage.discard_object(key, object, policy.lazyfree_lazy_server_del);
+        }
+        Some(found.entry)
+    }
+
     /// Sets or removes the expiry of a key. False if the key does not exist.
     pub fn set_expire(&mut self, key: &[u8], expire: Option<i64>) -> bool {
         let hash = self.keyspace.hash_of(self.index, key);

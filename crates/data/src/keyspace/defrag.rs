@@ -3,8 +3,8 @@
 //!
 //! Deliberately absent: time budgets, and the decision to defragment (both in `dispatch::defrag`).
 
-use crate::storage::Mover;
 use crate::storage::table::Unfinished;
+use crate::storage::{Mover, Type};
 use crate::types::LabelCursor;
 
 use super::Keyspace;
@@ -71,7 +71,7 @@ impl Keyspace {
             *cursor = if state.table().is_empty() { 0 } else { state.move_entries(*cursor, mover, unfinished) };
             if *cursor == 0 {
                 *db += 1;
-                if state.series_and_suggestions().count > 0 {
+                if state.tracked_types().contains(Type::TimeSeries) {
                     *next_label = Some(LabelCursor::default());
                 }
             }

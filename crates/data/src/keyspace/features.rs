@@ -1,6 +1,7 @@
 //! Reports whether the data use features that an older server cannot load from a snapshot.
 
 use super::{Db, DbState, Keyspace, OnDue};
+use crate::storage::Type;
 
 /// The state that is not derived from the keys.
 #[derive(Debug, Default)]
@@ -50,7 +51,16 @@ impl Keyspace {
 
     /// Would a snapshot contain a time series or suggestions?
     pub fn has_series_or_suggestions(&self) -> bool {
-        self.dbs_with_arrivals().any(|db| db.series_and_suggestions().count > 0)
+        self.has_type(Type::TimeSeries) || self.has_type(Type::Suggestions)
+    }
+
+    /// Would a snapshot contain a native bitmap?
+    pub fn has_bitmaps(&self) -> bool {
+        self.has_type(Type::Bitmap)
+    }
+
+    fn has_type(&self, tracked: Type) -> bool {
+        self.dbs_with_arrivals().any(|db| db.tracked_types().contains(tracked))
     }
 
     /// All databases, including the hidden ones of slot imports.

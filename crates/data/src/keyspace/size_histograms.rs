@@ -7,12 +7,12 @@ use crate::storage::{EntryRef, Type};
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
-use crate::types::string;
 use crate::types::zset::ZsetRef;
+use crate::types::{native_bitmap, string};
 
 /// The number of keys and buckets that one slice of a scan visits.
 const SLICE_STEPS: usize = 8192;
-const KINDS: [&str; 5] = ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
+const KINDS: [&str; 6] = ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items", "bitmaps_sizes"];
 
 /// The number of keys by database, index in `KINDS`, and the bit length of their size.
 type Counts = BTreeMap<(usize, usize), [u64; 65]>;
@@ -89,6 +89,7 @@ fn size_of_value(entry: EntryRef<'_>) -> Option<(usize, usize)> {
         Type::Set => (2, SetRef::of(entry)?.len()),
         Type::Zset => (3, ZsetRef::of(entry)?.len()),
         Type::Hash => (4, HashRef::of(entry)?.len()),
+        Type::Bitmap => (5, native_bitmap::read(entry)?.len_bytes() as usize),
         _ => return None,
     })
 }

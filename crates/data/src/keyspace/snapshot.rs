@@ -24,7 +24,7 @@ use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
 
 /// The contents of a snapshot, as known when it begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotSize {
     /// Every database that has keys: its number, its number of keys, and the number of keys that expire.
     pub dbs: Vec<(DbIndex, usize, usize)>,
@@ -34,6 +34,7 @@ pub struct SnapshotSize {
     pub has_stream_extras: bool,
     /// May there be an array?
     pub has_arrays: bool,
+    pub has_bitmaps: bool,
     /// The pinned databases, on which the slots of the keys depend.
     pub pinned: PinnedDatabases,
 }
@@ -185,6 +186,7 @@ impl Keyspace {
             has_field_expiry: false,
             has_stream_extras: self.has_stream_extras,
             has_arrays: self.has_arrays,
+            has_bitmaps: self.has_bitmaps(),
             pinned: self.pinned,
         };
         for (index, state) in self.dbs.iter_mut().enumerate() {

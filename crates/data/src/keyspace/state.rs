@@ -6,7 +6,7 @@
 //! entries.
 
 use super::idempotency::IdempotentStreams;
-use super::labels::SeriesAndSuggestions;
+use super::labels::TrackedTypes;
 use crate::base::{KeyHasher, Slot, UnixMillis};
 use crate::storage::stream::Stream;
 use crate::storage::table::{self, Unfinished, prefix_of_hash};
@@ -33,7 +33,7 @@ struct Indexes {
     expiring_sets: usize,
     /// The number of blessed keys without an expiry, and with one.
     blessed: [usize; 2],
-    series_and_suggestions: SeriesAndSuggestions,
+    tracked_types: TrackedTypes,
     idempotent_streams: IdempotentStreams,
 }
 
@@ -99,8 +99,8 @@ impl DbState {
         &self.table
     }
 
-    pub(super) fn series_and_suggestions(&self) -> &SeriesAndSuggestions {
-        &self.indexes.series_and_suggestions
+    pub(super) fn tracked_types(&self) -> &TrackedTypes {
+        &self.indexes.tracked_types
     }
 
     pub(super) fn idempotent_streams(&mut self) -> &mut IdempotentStreams {
@@ -240,7 +240,7 @@ impl DbState {
 
     /// Defragments a part of the label index. Returns the position to resume from, or None if it is finished.
     pub(super) fn move_labels(&mut self, cursor: LabelCursor, mover: &mut Mover) -> Option<LabelCursor> {
-        self.indexes.series_and_suggestions.labels.defragment(cursor, mover)
+        self.indexes.tracked_types.labels.defragment(cursor, mover)
     }
 
     /// An empty database for imported keys that will later be merged into `other`.
@@ -261,8 +261,7 @@ impl DbState {
         self.indexes.fields.join(other.indexes.fields);
         self.indexes.keys_at_sum += other.indexes.keys_at_sum;
         self.indexes.expiring_sets += other.indexes.expiring_sets;
-        self.indexes.series_and_suggestions.count += other.indexes.series_and_suggestions.count;
-        self.indexes.series_and_suggestions.labels.absorb(other.indexes.series_and_suggestions.labels);
+        self.indexes.tracked_types.absorb(other.indexes.tracked_types);
         self.indexes.idempotent_streams.absorb(other.indexes.idempotent_streams);
         self.indexes.blessed = [0, 1].map(|index| self.indexes.blessed[index] + other.indexes.blessed[index]);
     }
@@ -304,8 +303,8 @@ impl<'s> Keys<'s> {
     ) -> Found<'s> {
         let Keys { table, indexes } = self;
         let mut entry = table.insert(hash, key, value, type_, expire, lru);
-        if SeriesAndSuggestions::has(type_) {
-            indexes.series_and_suggestions.insert(&mut entry);
+        if TrackedTypes::has(type_) {
+            indexes.tracked_types.insert(&mut entry);
         }
         indexes.idempotent_streams.insert(hash, entry.read());
         let expiries = Expiries { key: expire, field: next_field_expiry(entry.read()) };
@@ -317,8 +316,8 @@ impl<'s> Keys<'s> {
     /// Adds an entry with this hash and these expiry times. Its key must not have an entry.
     #[inline]
     pub(super) fn insert_owned(self, hash: u64, expiries: Expiries, mut entry: OwnedEntry) {
-        if SeriesAndSuggestions::has(entry.read().value_type()) {
-            self.indexes.series_and_suggestions.insert(&mut entry.edit());
+        if TrackedTypes::has(entry.read().value_type()) {
+            self.indexes.tracked_types.insert(&mut entry.edit());
         }
         self.indexes.idempotent_streams.insert(hash, entry.read());
         self.indexes.follow(hash, Expiries::NONE, expiries);
@@ -346,7 +345,7 @@ impl<'s> Keys<'s> {
     /// Removes a key and returns its entry.
     pub(super) fn remove(self, hash: u64, key: &[u8]) -> Option<OwnedEntry> {
         let entry = self.table.remove(hash, key)?;
-        self.indexes.series_and_suggestions.remove(entry.read());
+        self.indexes.tracked_types.remove(entry.read());
         self.indexes.idempotent_streams.remove(hash);
         let expiries = Expiries::of(entry.read());
         self.indexes.follow(hash, expiries, Expiries::NONE);
@@ -370,10 +369,10 @@ impl<'s> Found<'s> {
     /// Replaces the value. Returns the old value if it is an object.
     #[inline]
     pub(super) fn replace_value(&mut self, type_: Type, value: NewValue<'_>) -> Option<Box<Object>> {
-        self.indexes.series_and_suggestions.remove(self.entry.read());
+        self.indexes.tracked_types.remove(self.entry.read());
         let old = self.change(|entry| entry.replace_value(type_, value));
-        if SeriesAndSuggestions::has(type_) {
-            self.indexes.series_and_suggestions.insert(&mut self.entry);
+        if TrackedTypes::has(type_) {
+            self.indexes.tracked_types.insert(&mut self.entry);
         }
         if type_ == Type::Stream {
             self.indexes.idempotent_streams.insert(self.hash, self.entry.read());
@@ -381,8 +380,8 @@ impl<'s> Found<'s> {
         old
     }
 
-    pub(super) fn with_series_and_suggestions(&mut self) -> (&mut EntryMut<'s>, &mut SeriesAndSuggestions) {
-        (&mut self.entry, &mut self.indexes.series_and_suggestions)
+    pub(super) fn with_tracked_types(&mut self) -> (&mut EntryMut<'s>, &mut TrackedTypes) {
+        (&mut self.entry, &mut self.indexes.tracked_types)
     }
 
     pub(super) fn set_blessed(&mut self, is_blessed: bool) {

@@ -1,4 +1,8 @@
-//! Bitmap commands. They treat a string as a sequence of bits, starting with the most significant bit of each byte.
+//! Bitmap commands. They treat a string as a sequence of bits, starting with the most significant bit of each byte, and
+//! give the same replies for a native bitmap.
+//!
+//! A master decides whether a key becomes a native bitmap (`bitmap-default-roaring`), and propagates that as BITCONVERT
+//! or BITROAROP. Replicas and the AOF never consult the directive.
 
 use smallvec::SmallVec;
 
@@ -12,10 +16,12 @@ use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::{self, Args};
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
-use crate::storage::{EntryRef, Headroom, Shared, Type};
+use crate::storage::{Bitmap, EntryMut, EntryRef, Shared, Type};
 use crate::types::bit_operation::{self, Operation};
-use crate::types::bitmap::{self, Field, Overflow, Unit};
-use crate::types::{change_ranges, string};
+use crate::types::bitmap::{self, Bits, BitsMut, Field, Overflow, Unit};
+use crate::types::{change_ranges, module, native_bitmap, string};
+
+use super::sketch::MemoryLimit;
 
 /// The commands of this family.
 pub(crate) const COMMANDS: &[Command] =
@@ -23,6 +29,9 @@ pub(crate) const COMMANDS: &[Command] =
 
 /// The most offsets in a reply of BITRANGEINTARRAY, which can be a hundred times as long as the string.
 const OFFSETS_MAX: usize = 16 << 20;
+
+/// The name of the feature in the error for an older replica.
+pub(super) const NATIVE_BITMAPS: &str = "The native bitmap type";
 
 const BITCOUNT: Command = Command {
     info: CommandInfo {
@@ -251,8 +260,11 @@ const BITCONVERT: Command = Command {
         name: "bitconvert",
         arity: Arity::Exactly(2),
         since: "8.12.0",
-        summary: "Creates an empty bitmap unless the key exists. Redis sends it to replicas before it writes a roaring bitmap.",
+        complexity: "O(N)",
+        summary: "Turns a string or a missing key into a native bitmap. Only a master or an AOF can send it.",
+        flags: SETBIT.info.flags.or(Flags::NOSCRIPT),
         arguments: &[key("key", 0)],
+        properties: Properties::REPLAY_ONLY,
         ..SETBIT.info
     },
     handler: Handler::Data(bitconvert),
@@ -262,42 +274,65 @@ const BITROAROP: Command = Command {
     info: CommandInfo {
         name: "bitroarop",
         since: "8.12.0",
-        summary: "Like BITOP. Redis sends it to replicas if the result is a roaring bitmap.",
+        summary: "Like BITOP, but always stores a native bitmap. Only a master or an AOF can send it.",
+        flags: BITOP.info.flags.or(Flags::NOSCRIPT),
+        properties: Properties::REPLAY_ONLY,
         ..BITOP.info
     },
-    handler: Handler::Data(|cx| {
-        bitop(cx)?;
-        cx.propagate_as(&[&[&b"BITOP"[..]], &cx.argv[1..]].concat());
-        Ok(Outcome::Done)
-    }),
+    handler: Handler::Data(|cx| store_combination(cx, Representation::Native)),
 };
 
-/// Refuses growth by `bytes` that the process cannot hold, if a Redis master asks for it. There the key may be a roaring
-/// bitmap of a few bytes.
-#[inline]
-fn check_growth(cx: &mut DataContext<'_>, bytes: usize) -> Result<(), CommandError> {
-    const CHECKED_BYTES_MIN: usize = 1 << 20;
-    if bytes >= CHECKED_BYTES_MIN && cx.is_repeated() {
-        let keyspace = cx.db.keyspace();
-        let headroom = Headroom::below_process_limit(keyspace.process_limit);
-        if keyspace.policy.replays_redis_8_json && !headroom.fits(bytes) {
-            return Err(CommandError::coded(
-                "OOM a roaring bitmap, as a string, would exceed the process's memory limit",
-            ));
+/// The type that a command gives to a value that is not a native bitmap yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Representation {
+    String,
+    Native,
+}
+
+impl Representation {
+    #[inline]
+    fn configured(cx: &mut DataContext<'_>) -> Representation {
+        if cx.config.bitmap_default_roaring && cx.decides_representation() {
+            Representation::Native
+        } else {
+            Representation::String
         }
     }
-    Ok(())
 }
 
 fn bitconvert(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    if let (_, false) = prepare(cx, key)? {
-        cx.db.add(key, Type::String, bitmap::new_bytes(&[]), None);
-        cx.db.modified(key);
-        cx.propagate_as(&[b"SET", key, b""]);
+    match cx.db.lookup_write(key).map(|entry| entry.read().value_type()) {
+        Some(Type::Bitmap) => {}
+        type_ @ (None | Some(Type::String)) => {
+            convert(cx, key, type_.is_some(), |_| ())?;
+            cx.db.modified(key);
+        }
+        Some(_) => return Err(CommandError::WrongType),
     }
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Turns a string or a missing key, which was just looked up for writing, into a native bitmap. Passes it to `edit`.
+/// The caller must report the change with `modified`.
+fn convert<R>(
+    cx: &mut DataContext<'_>,
+    key: &[u8],
+    exists: bool,
+    edit: impl FnOnce(&mut Bitmap) -> R,
+) -> Result<R, CommandError> {
+    cx.check_replicas(Feature::Bitmaps, NATIVE_BITMAPS)?;
+    let string = if exists { cx.db.inspect(key).map(string::bytes) } else { None };
+    let mut bitmap = Bitmap::from_bytes(&string.unwrap_or_default());
+    let result = edit(&mut bitmap);
+    let value = module::new_value(Box::new(bitmap));
+    if exists {
+        cx.db.convert_value(key, Type::Bitmap, value);
+    } else {
+        cx.db.add(key, Type::Bitmap, value, None);
+    }
+    Ok(result)
 }
 
 fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
@@ -316,110 +351,140 @@ fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
             unit = unit_of(args.next().as_ref())?;
         }
     }
-    let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
+    let bits = bits_of(cx.db.lookup_read(cx.argv[1]))?;
     let is_nothing = limit == 0 || start < 0 && end < 0 && start > end;
-    let mut bits = if is_nothing { 0..0 } else { bitmap::bit_range(bytes.len(), start, end, unit).unwrap_or_default() };
+    let range = if is_nothing { None } else { bitmap::bit_range(bits.len_bytes(), start, end, unit) };
     let mark = cx.reply.mark();
     let mut count = 0;
-    while let Some(offset) = bitmap::position(&bytes, bits.clone(), wanted) {
-        if count == OFFSETS_MAX {
-            cx.reply.truncate(mark);
-            return Err(CommandError::err(format!("the range has more than {OFFSETS_MAX} offsets; use LIMIT")));
+    let mut last_offset = 0;
+    bits.visit_offsets(range.unwrap_or_default(), wanted, |offset| {
+        // In bytes, the limit does not split a byte, so that the next request can start at the next one.
+        if count >= limit && offset / 8 != last_offset / 8 {
+            return false;
         }
         cx.reply.int(offset as i64);
-        bits.start = offset + 1;
         count += 1;
-        if count == limit {
-            // In bytes, the limit does not split a byte, so that the next request can start at the next one.
-            bits.end = if unit == Unit::Byte { bits.start.next_multiple_of(8) } else { bits.start };
-        }
+        last_offset = offset;
+        count <= OFFSETS_MAX && (count < limit || unit == Unit::Byte)
+    });
+    if count > OFFSETS_MAX {
+        cx.reply.truncate(mark);
+        return Err(CommandError::err(format!("the range has more than {OFFSETS_MAX} offsets; use LIMIT")));
     }
     cx.reply.array_at(mark, count);
     Ok(Outcome::Done)
 }
 
-/// The bytes of a string key; empty if it does not exist.
-fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8]>, CommandError> {
-    match entry {
-        None => Ok(std::borrow::Cow::Borrowed(&[])),
-        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
-        Some(entry) => Ok(string::bytes(entry)),
-    }
+/// The bits of a key; none if it does not exist.
+#[inline]
+fn bits_of(entry: Option<EntryRef<'_>>) -> Result<Bits<'_>, CommandError> {
+    entry.map_or(Ok(Bits::EMPTY), |entry| Bits::of(entry).ok_or(CommandError::WrongType))
+}
+
+fn offset_out_of_range() -> CommandError {
+    CommandError::err("bit offset is not an integer or out of range")
 }
 
 /// Parses a bit offset. With a `#` prefix, the number is multiplied by `bits`. As in Redis, only the first bit of a
-/// field must be within `proto-max-bulk-len`.
+/// field must be within `proto-max-bulk-len`. A replayed command has passed that check before.
 fn bit_offset(cx: &mut DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
-    let refusal = || CommandError::err("bit offset is not an integer or out of range");
     let (digits, scale) = match (arg.strip_prefix(b"#"), bits) {
         (Some(rest), Some(bits)) => (rest, i64::from(bits)),
         _ => (arg, 1),
     };
-    let offset = parse_i64(digits).and_then(|n| n.checked_mul(scale)).filter(|&n| n >= 0).ok_or_else(refusal)?;
-    if !cx.allows_string((offset >> 3) as u64 + 1) {
-        return Err(refusal());
+    let offset = parse_i64(digits).and_then(|n| n.checked_mul(scale)).and_then(|n| u64::try_from(n).ok());
+    let offset = offset.ok_or_else(offset_out_of_range)?;
+    if offset / 8 >= cx.config.proto_max_bulk_len && !cx.is_repeated() {
+        return Err(offset_out_of_range());
     }
-    Ok(offset as u64)
+    Ok(offset)
 }
 
 fn setbit(cx: &mut DataContext<'_>) -> CommandResult {
-    let key = cx.argv[1];
     let offset = bit_offset(cx, cx.argv[2], None)?;
-    let on = match cx.argv[3] {
+    let is_set = match cx.argv[3] {
         b"0" => false,
         b"1" => true,
         _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
-    let (len_before, exists) = prepare(cx, key)?;
-    let byte = (offset >> 3) as usize;
-    let mask = 128u8 >> (offset & 7);
-    check_growth(cx, byte.saturating_sub(len_before))?;
-    let old = change(cx, key, exists, std::iter::once(byte..byte + 1), |bytes| {
-        let old = bytes[byte] & mask != 0;
-        bytes[byte] = if on { bytes[byte] | mask } else { bytes[byte] & !mask };
-        old
-    });
-    if old != on || len_before <= byte || !exists {
-        cx.db.modified(key);
-        cx.db.notify(Notify::STRING, "setbit", key);
-    }
-    cx.reply.int(i64::from(old));
+    let byte = (offset / 8) as usize;
+    let mut was_set = false;
+    change(cx, std::iter::once(byte..byte + 1), |mut bits| {
+        was_set = bits.set(offset, is_set);
+        was_set != is_set
+    })?;
+    cx.reply.int(i64::from(was_set));
     Ok(Outcome::Done)
 }
 
-/// Looks up a string that is about to change. Returns its length, and whether the key exists.
-fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), CommandError> {
-    match cx.db.lookup_write(key) {
-        None => Ok((0, false)),
-        Some(entry) if entry.value_type() != Type::String => Err(CommandError::WrongType),
-        Some(entry) => Ok((string::len(entry.read()), true)),
+/// Edits the bytes of the request's key within `ranges`, after creating, converting or growing it. `edit` returns
+/// whether it has changed a bit.
+#[inline]
+fn change(
+    cx: &mut DataContext<'_>,
+    ranges: impl Iterator<Item = Range<usize>> + Clone,
+    edit: impl FnOnce(BitsMut<'_>) -> bool,
+) -> Result<(), CommandError> {
+    let key = cx.argv[1];
+    let len = ranges.clone().map(|range| range.end).max().unwrap_or(0);
+    if len as u64 > Bitmap::BYTES_MAX {
+        return Err(offset_out_of_range());
     }
+    let representation = Representation::configured(cx);
+    // A field may end this far beyond the limit of a string.
+    let fits_string = cx.allows_string(len.saturating_sub(size_of::<i64>()) as u64);
+    let (has_changed, class) = match cx.db.lookup_write(key) {
+        Some(mut entry) if entry.value_type() != Type::String => {
+            let bitmap = module::write(&mut entry).ok_or(CommandError::WrongType)?;
+            (change_native(bitmap, len, edit), Notify::BITMAP)
+        }
+        entry if representation == Representation::Native => {
+            let exists = entry.is_some();
+            let has_changed = convert(cx, key, exists, |bitmap| change_native(bitmap, len, edit))?;
+            if !has_changed {
+                // The conversion alone modifies the key.
+                cx.db.modified(key);
+            }
+            cx.propagate_as(&[b"BITCONVERT", key]);
+            cx.propagate_as(cx.argv);
+            (has_changed, Notify::BITMAP)
+        }
+        _ if !fits_string => return Err(offset_out_of_range()),
+        Some(mut entry) => (change_string(&mut entry, len, ranges, edit), Notify::STRING),
+        None => {
+            let mut entry = cx.db.add(key, Type::String, bitmap::new_bytes(&[]), None);
+            (change_string(&mut entry, len, ranges, edit), Notify::STRING)
+        }
+    };
+    if has_changed {
+        cx.db.modified(key);
+        cx.db.notify(class, "setbit", key);
+    }
+    Ok(())
 }
 
-/// Edits the bytes of a string within `ranges`, after creating it or growing it to cover them.
-fn change<R>(
-    cx: &mut DataContext<'_>,
-    key: &[u8],
-    exists: bool,
+/// Returns whether the length or a bit has changed.
+fn change_native(bitmap: &mut Bitmap, len: usize, edit: impl FnOnce(BitsMut<'_>) -> bool) -> bool {
+    let grows = len as u64 > bitmap.len_bytes();
+    bitmap.grow(len as u64);
+    edit(BitsMut::Native(bitmap)) || grows
+}
+
+/// Like `change_native`.
+fn change_string(
+    entry: &mut EntryMut<'_>,
+    len: usize,
     ranges: impl Iterator<Item = Range<usize>> + Clone,
-    edit: impl FnOnce(&mut [u8]) -> R,
-) -> R {
-    let len = ranges.clone().map(|range| range.end).max().unwrap_or(0);
-    if !exists {
-        let mut entry = cx.db.add(key, Type::String, bitmap::new_bytes(&[]), None);
-        return change_ranges(&mut entry, len, ranges, edit);
-    }
-    match cx.db.lookup_write(key) {
-        Some(mut entry) => change_ranges(&mut entry, len, ranges, edit),
-        None => edit(&mut vec![0; len]),
-    }
+    edit: impl FnOnce(BitsMut<'_>) -> bool,
+) -> bool {
+    let grows = len > string::len(entry.read());
+    change_ranges(entry, len, ranges, |bytes| edit(BitsMut::String(bytes))) || grows
 }
 
 fn getbit(cx: &mut DataContext<'_>) -> CommandResult {
     let offset = bit_offset(cx, cx.argv[2], None)?;
-    let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
-    let byte = bytes.get((offset >> 3) as usize).copied().unwrap_or(0);
-    cx.reply.int(i64::from(byte >> (7 - (offset & 7)) & 1));
+    let bits = bits_of(cx.db.lookup_read(cx.argv[1]))?;
+    cx.reply.int(i64::from(bits.get(offset)));
     Ok(Outcome::Done)
 }
 
@@ -439,12 +504,12 @@ fn bitcount(cx: &mut DataContext<'_>) -> CommandResult {
         4 | 5 => Some((context::integer(cx.argv[2])?, context::integer(cx.argv[3])?, unit_of(cx.argv.get(4))?)),
         _ => return Err(CommandError::Syntax),
     };
-    let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
+    let bits = bits_of(cx.db.lookup_read(cx.argv[1]))?;
     let (start, end, unit) = range.unwrap_or((0, -1, Unit::Byte));
     // Two negative offsets in reverse order give an empty range, regardless of clamping. (BITPOS clamps them.)
     let is_nothing = start < 0 && end < 0 && start > end;
-    let range = if is_nothing { None } else { bitmap::bit_range(bytes.len(), start, end, unit) };
-    let count = range.map_or(0, |range| bitmap::count(&bytes, range));
+    let range = if is_nothing { None } else { bitmap::bit_range(bits.len_bytes(), start, end, unit) };
+    let count = range.map_or(0, |range| bits.count(range));
     cx.reply.int(count as i64);
     Ok(Outcome::Done)
 }
@@ -467,25 +532,24 @@ fn bitpos(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.int(if wanted { -1 } else { 0 });
         return Ok(Outcome::Done);
     }
-    let bytes = string_of(entry)?;
-    let found = bitmap::bit_range(bytes.len(), start, end.unwrap_or(-1), unit)
-        .map(|range| bitmap::position(&bytes, range.clone(), wanted).unwrap_or(range.end));
-    let position = match found {
-        None => -1,
-        Some(at)
-            if bitmap::bit_range(bytes.len(), start, end.unwrap_or(-1), unit).is_none_or(|range| at < range.end) =>
-        {
-            at as i64
-        }
-        // Without an end, the string is taken to be followed by zeros.
-        Some(at) if !wanted && end.is_none() => at as i64,
-        Some(_) => -1,
-    };
-    cx.reply.int(position);
+    let bits = bits_of(entry)?;
+    let range = bitmap::bit_range(bits.len_bytes(), start, end.unwrap_or(-1), unit);
+    let position = range.and_then(|range| {
+        // Without an end, the value is taken to be followed by zeros.
+        let padding = (!wanted && end.is_none()).then_some(range.end);
+        bits.position(range, wanted).or(padding)
+    });
+    cx.reply.int(position.map_or(-1, |offset| offset as i64));
     Ok(Outcome::Done)
 }
 
 fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
+    let representation = Representation::configured(cx);
+    store_combination(cx, representation)
+}
+
+/// Executes BITOP. `representation` applies unless a source is a native bitmap.
+fn store_combination(cx: &mut DataContext<'_>, representation: Representation) -> CommandResult {
     let name = cx.argv[1].to_ascii_uppercase();
     let operation = Operation::parse(&name).ok_or(CommandError::Syntax)?;
     let sources = &cx.argv[3..];
@@ -501,32 +565,86 @@ fn bitop(cx: &mut DataContext<'_>) -> CommandResult {
         cx.check_replicas(Feature::BitOperations, "This operation of BITOP")?;
     }
     let mut len = 0;
+    let mut has_native_source = false;
     for key in sources {
-        match cx.db.lookup_read(key) {
-            Some(entry) if entry.value_type() != Type::String => return Err(CommandError::WrongType),
-            entry => len = len.max(entry.map_or(0, string::len)),
+        let Some(entry) = cx.db.lookup_read(key) else { continue };
+        if let Some(bitmap) = native_bitmap::read(entry) {
+            has_native_source = true;
+            len = len.max(bitmap.len_bytes());
+        } else if entry.value_type() == Type::String {
+            len = len.max(string::len(entry) as u64);
+        } else {
+            return Err(CommandError::WrongType);
         }
     }
-    check_growth(cx, len)?;
-    let strings: SmallVec<_, 4> = sources.iter().map(|key| string_of(cx.db.view(key))).collect::<Result<_, _>>()?;
-    let result = Shared::new(bit_operation::combine(operation, &strings));
-    drop(strings);
+    let destination = cx.argv[2];
+    if len == 0 {
+        store_empty_result(cx, destination);
+    } else if has_native_source || representation == Representation::Native {
+        store_native(cx, operation)?;
+        if !has_native_source {
+            cx.propagate_as(&[&[&b"BITROAROP"[..]], &cx.argv[1..]].concat());
+        }
+    } else {
+        store_string(cx, operation);
+    }
     if is_newer_operation {
         cx.propagation.note_feature(Feature::BitOperations);
     }
-    let destination = cx.argv[2];
-    if result.is_empty() {
-        store_empty_result(cx, destination);
-    } else {
-        cx.db.set_value(destination, Type::String, string::new_bytes(&result, Some(result.clone())), KeepTtl::Clear);
-        if let Some(mut entry) = cx.db.lookup_write(destination) {
-            entry.set_raw(true);
-        }
-        cx.db.modified(destination);
-        cx.db.notify(Notify::STRING, "set", destination);
-    }
-    cx.reply.int(result.len() as i64);
+    cx.reply.int(len as i64);
     Ok(Outcome::Done)
+}
+
+/// Stores the result of BITOP, whose sources are strings.
+fn store_string(cx: &mut DataContext<'_>, operation: Operation) {
+    let destination = cx.argv[2];
+    let strings: SmallVec<_, 4> =
+        cx.argv[3..].iter().map(|key| cx.db.view(key).map(string::bytes).unwrap_or_default()).collect();
+    let result = Shared::new(bit_operation::combine(operation, &strings));
+    drop(strings);
+    cx.db.set_value(destination, Type::String, string::new_bytes(&result, Some(result.clone())), KeepTtl::Clear);
+    if let Some(mut entry) = cx.db.lookup_write(destination) {
+        entry.set_raw(true);
+    }
+    cx.db.modified(destination);
+    cx.db.notify(Notify::STRING, "set", destination);
+}
+
+/// Stores the result of BITOP as a native bitmap.
+fn store_native(cx: &mut DataContext<'_>, operation: Operation) -> Result<(), CommandError> {
+    let destination = cx.argv[2];
+    cx.check_replicas(Feature::Bitmaps, NATIVE_BITMAPS)?;
+    if operation == Operation::Not {
+        let missing = cx.db.view(cx.argv[3]).and_then(native_bitmap::read).map_or(0, Bitmap::missing_containers);
+        check_complement(cx, missing)?;
+    }
+    let sources: Vec<Bits<'_>> = cx.argv[3..].iter().map(|key| bits_of(cx.db.view(key))).collect::<Result<_, _>>()?;
+    let result = native_bitmap::combine(operation, &sources);
+    drop(sources);
+    cx.db.set_value(destination, Type::Bitmap, module::new_value(Box::new(result)), KeepTtl::Clear);
+    cx.db.modified(destination);
+    cx.db.notify(Notify::BITMAP, "set", destination);
+    Ok(())
+}
+
+/// Bounds BITOP NOT, which allocates a container for each of the `missing` ones of its source. A client can complement
+/// every bitmap that it can create. A replayed command is limited only by the machine's memory.
+fn check_complement(cx: &mut DataContext<'_>, missing: u64) -> Result<(), CommandError> {
+    /// The length of the string that one container stands for, and the memory of a full container.
+    const COVERED_BYTES: u64 = 8192;
+    const CONTAINER_BYTES: u64 = 56;
+    const ALLOWED_MIN: u64 = 65_536;
+    let longest_bytes = cx.config.proto_max_bulk_len.saturating_add(size_of::<i64>() as u64);
+    let allowed = longest_bytes.div_ceil(COVERED_BYTES).max(ALLOWED_MIN);
+    if missing > allowed && !cx.is_repeated() {
+        return Err(CommandError::err(format!(
+            "BITOP NOT would materialize more than {allowed} missing Roaring chunks"
+        )));
+    }
+    if missing > ALLOWED_MIN + 1 && missing * CONTAINER_BYTES > MemoryLimit::of(cx).budget(0).0 as u64 {
+        return Err(CommandError::coded("OOM the complement would exceed the available memory"));
+    }
+    Ok(())
 }
 
 /// One operation of BITFIELD.
@@ -600,21 +718,19 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
         .iter()
         .filter(|step| step.operation != FieldOperation::Get)
         .map(|step| (step.offset / 8) as usize..(step.offset + u64::from(step.field.bits)).div_ceil(8) as usize);
-    let Some(len) = ranges.clone().map(|range| range.end).max() else {
-        let bytes = string_of(cx.db.lookup_read(key))?;
+    if ranges.clone().next().is_none() {
+        let bits = bits_of(cx.db.lookup_read(key))?;
         cx.reply.array(steps.len());
         for step in steps {
-            cx.reply.int(step.field.read(&bytes, step.offset));
+            cx.reply.int(bits.field(step.field, step.offset));
         }
         return Ok(Outcome::Done);
-    };
-    let (len_before, exists) = prepare(cx, key)?;
-    check_growth(cx, len.saturating_sub(len_before))?;
-    let mut has_changed = len > len_before;
+    }
     let mut results = Vec::with_capacity(steps.len());
-    change(cx, key, exists, ranges, |bytes| {
+    change(cx, ranges, |mut bits| {
+        let mut has_changed = false;
         for step in steps {
-            let old = step.field.read(bytes, step.offset);
+            let old = bits.as_bits().field(step.field, step.offset);
             let (result, new) = match step.operation {
                 FieldOperation::Get => (Some(old), None),
                 FieldOperation::Set(value) => {
@@ -627,22 +743,19 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
                 }
             };
             if let Some(new) = new {
-                step.field.write(bytes, step.offset, new);
+                bits.replace_field(step.field, step.offset, old, new);
                 has_changed |= new != old;
             }
             results.push(result);
         }
-    });
+        has_changed
+    })?;
     cx.reply.array(results.len());
     for result in results {
         match result {
             Some(number) => cx.reply.int(number),
             None => cx.reply.null(),
         }
-    }
-    if has_changed {
-        cx.db.modified(key);
-        cx.db.notify(Notify::STRING, "setbit", key);
     }
     Ok(Outcome::Done)
 }

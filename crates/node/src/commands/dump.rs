@@ -26,6 +26,7 @@ use crate::types::restore_template;
 use crate::types::sketch::has_sized_cells;
 
 use super::array::ARRAYS;
+use super::bitmap::NATIVE_BITMAPS;
 use super::sketch::MemoryLimit;
 use super::sketch::count_min::CELL_SIZES;
 use super::subkey_expiry::{FIELD_EXPIRY, MEMBER_EXPIRY};
@@ -207,6 +208,9 @@ fn feature_of_value(entry: EntryRef<'_>) -> Option<ValueFeature> {
     }
     if entry.value_type() == Type::Array {
         return Some(ValueFeature { feature: Feature::Arrays, subject: ARRAYS });
+    }
+    if entry.value_type() == Type::Bitmap {
+        return Some(ValueFeature { feature: Feature::Bitmaps, subject: NATIVE_BITMAPS });
     }
     if entry.value_type() == Type::VectorSet {
         return Some(ValueFeature { feature: Feature::VectorSets, subject: VECTOR_SETS });

@@ -336,8 +336,7 @@ fn record_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Resul
             b"replace-stale" => replica.offers.replaces_stale = true,
             b"planned-stop" => replica.offers.follows_planned_stop = true,
             b"recover" => replica.offers.is_recovering = true,
-            // Ignore unknown capabilities, which other servers may announce.
-            _ => {}
+            name => replica.set_named_capability(name),
         },
         b"version" => {
             let text = String::from_utf8_lossy(value);

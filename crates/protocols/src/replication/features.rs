@@ -95,6 +95,8 @@ pub enum Feature {
     AggregateCount,
     /// LMOVEM and BLMOVEM.
     Lmovem,
+    /// Native bitmaps.
+    Bitmaps,
     /// A payload of RESTORE with the RDB version 11.
     Payload11,
     /// A payload with the version 12.
@@ -108,7 +110,10 @@ pub enum Feature {
 }
 
 impl Feature {
-    const ALL: [Feature; 25] = [
+    /// The features that Russet's replicas announce with `REPLCONF capa` and their name.
+    pub const NAMED_CAPABILITIES: [Feature; 1] = [Feature::Bitmaps];
+
+    const ALL: [Feature; 26] = [
         Feature::MemberExpiry,
         Feature::BlessedKeys,
         Feature::CountMinCellSize,
@@ -129,6 +134,7 @@ impl Feature {
         Feature::Arrays,
         Feature::AggregateCount,
         Feature::Lmovem,
+        Feature::Bitmaps,
         Feature::Payload11,
         Feature::Payload12,
         Feature::Payload15,
@@ -159,6 +165,7 @@ impl Feature {
             Feature::Arrays => "arrays",
             Feature::AggregateCount => "aggregate-count",
             Feature::Lmovem => "lmovem",
+            Feature::Bitmaps => "bitmaps",
             Feature::Payload11 => "payload-11",
             Feature::Payload12 => "payload-12",
             Feature::Payload15 => "payload-15",
@@ -167,8 +174,8 @@ impl Feature {
         }
     }
 
-    /// The first releases of Redis and Valkey that have the feature. None for the features that Russet's replicas
-    /// announce by a capability; every Russet has the others.
+    /// The first releases of Redis and Valkey that have the feature. None for the features of
+    /// `CAPA_REDIS_8_12` and `CAPA_TIMESERIES`. Every Russet has the others, except for `NAMED_CAPABILITIES`.
     fn since(self) -> Option<Since> {
         let (redis, valkey) = match self {
             Feature::MemberExpiry
@@ -189,7 +196,7 @@ impl Feature {
             Feature::StreamIdempotency => (Some((8, 6)), None),
             Feature::Xidmprecord | Feature::Xnack | Feature::Arrays | Feature::AggregateCount => (Some((8, 8)), None),
             Feature::Lmovem | Feature::Payload15 => (Some((8, 10)), None),
-            Feature::Payload17 => (Some(REDIS_8_12), None),
+            Feature::Bitmaps | Feature::Payload17 => (Some(REDIS_8_12), None),
             Feature::ValkeyPayload => (None, Some((9, 0))),
         };
         Some(Since { redis, valkey })
@@ -231,6 +238,7 @@ impl Feature {
         match name[0].to_ascii_lowercase() {
             b'a' if has_prefix(b"ar") => Some(Feature::Arrays),
             b'b' if is("bless") => Some(Feature::BlessedKeys),
+            b'b' if is("bitconvert") || is("bitroarop") => Some(Feature::Bitmaps),
             b'c' if is("cms.initbydim") || is("cms.initbyprob") => {
                 // The only option after the key and the two dimensions is CELL_SIZE.
                 let has_cell_size = argv.len() > 4;
@@ -285,6 +293,12 @@ impl FeatureSet {
     /// Likewise for Valkey.
     pub(super) fn missing_in_valkey(release: Release) -> FeatureSet {
         FeatureSet::missing_in(release, |since| since.valkey)
+    }
+
+    /// The `Feature::NAMED_CAPABILITIES` that a Russet replica has not announced.
+    pub(super) fn missing_in_russet(announced: FeatureSet) -> FeatureSet {
+        let missing = Feature::NAMED_CAPABILITIES.into_iter().filter(|feature| !announced.contains(*feature));
+        missing.fold(FeatureSet::EMPTY, FeatureSet::with)
     }
 
     fn missing_in(release: Release, first_release: fn(Since) -> Option<Release>) -> FeatureSet {

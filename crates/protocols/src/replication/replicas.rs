@@ -14,7 +14,7 @@ use crate::base::{MonoTime, PinnedDatabases, ReplOffset};
 
 use super::compression::SnapshotCompressor;
 use super::compression::sender::Sender;
-use super::features::{FeatureSet, REDIS_8_12, oldest_redis_release};
+use super::features::{Feature, FeatureSet, REDIS_8_12, oldest_redis_release};
 use super::log::Log;
 use super::master_link::Offers;
 use super::spool::SpoolReader;
@@ -108,6 +108,8 @@ pub struct Replica {
     capa_redis_8_12: bool,
     /// Has it announced time series and suggestions?
     capa_timeseries: bool,
+    /// The `Feature::NAMED_CAPABILITIES` that it has announced.
+    named_capabilities: FeatureSet,
     missing_features: Option<FeatureSet>,
     /// Whether the replica's snapshot should include the functions, and whether it should include the keys.
     pub wants: (bool, bool),
@@ -174,6 +176,7 @@ impl Replica {
             capa_access_hints: false,
             capa_redis_8_12: false,
             capa_timeseries: false,
+            named_capabilities: FeatureSet::EMPTY,
             missing_features: None,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
@@ -218,6 +221,13 @@ impl Replica {
         self.capa_timeseries = true;
     }
 
+    /// Records a capability that names a feature. Unknown ones, which other servers may announce, are ignored.
+    pub fn set_named_capability(&mut self, name: &[u8]) {
+        if let Some(feature) = Feature::NAMED_CAPABILITIES.into_iter().find(|one| one.name().as_bytes() == name) {
+            self.named_capabilities.insert(feature);
+        }
+    }
+
     /// The features that the replica lacks, according to its handshake. None if no server applies the stream of this
     /// connection.
     ///
@@ -234,8 +244,8 @@ impl Replica {
         let has_redis_8_12 = self.capa_redis_8_12 || (self.is_redis() && redis_release >= REDIS_8_12);
         let has_timeseries = self.capa_timeseries || self.is_redis();
         let mut missing = match self.version {
-            // `russet migrate` announces only the second capability.
-            _ if self.capa_russet || self.capa_redis_8_12 => FeatureSet::EMPTY,
+            // `russet migrate` announces only the second of these capabilities.
+            _ if self.capa_russet || self.capa_redis_8_12 => FeatureSet::missing_in_russet(self.named_capabilities),
             Some([major, minor, _]) => FeatureSet::missing_in_valkey((major, minor)),
             None => FeatureSet::missing_in_redis(redis_release),
         };

@@ -76,6 +76,12 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
     let plain = server.commands.lookup(argv[0]).filter(|&id| server.commands.entry(id).subcommands.is_empty());
     let id = match plain.map_or_else(|| lookup_command(&server.commands, argv), Ok) {
         Ok(id) => id,
+        Err(_)
+            if client.flags.has(ClientFlags::SLOT_SOURCE.or(ClientFlags::REPLAYS))
+                && let Some(id) = server.commands.lookup_replay_only(argv[0]) =>
+        {
+            id
+        }
         Err(_) if is_other_protocol(argv[0]) => {
             return Dispatched::Done(close_http_client(&mut server.clients, &mut server.actions, index));
         }
@@ -209,7 +215,8 @@ pub(crate) fn lookup_command(table: &CommandTable, argv: &[&[u8]]) -> Result<Com
 /// Like `lookup_command`, for a command from a master or an AOF. A server writes the commands that it generates, such as
 /// the DEL of an expired key, under their original names, whatever `rename-command` says.
 pub(crate) fn lookup_propagated(table: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let found = table.lookup(argv[0]).or_else(|| table.lookup_renamed(argv[0]));
+    let name = argv[0];
+    let found = table.lookup(name).or_else(|| table.lookup_replay_only(name)).or_else(|| table.lookup_renamed(name));
     let Some(id) = found else { return Err(unknown_command(table, argv)) };
     lookup_subcommand(table, id, argv)
 }

@@ -432,7 +432,9 @@ fn may_execute(
     words: Words,
 ) -> Result<CommandId, Refusal> {
     let Ok(id) = lookup_command(&server.commands, argv) else {
-        return Err((None, CommandError::err(words.unknown_command())));
+        let is_replay_only = server.commands.lookup_replay_only(argv[0]).is_some();
+        let text = if is_replay_only { words.not_allowed() } else { words.unknown_command() };
+        return Err((None, CommandError::err(text)));
     };
     let info = server.commands.entry(id).info();
     let refuse = |text: &'static str| Err((Some(id), CommandError::err(text)));

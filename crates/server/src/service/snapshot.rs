@@ -313,6 +313,11 @@ fn warn_of_dialect_limits(server: &Server, size: &SnapshotSize) {
     if config.rdb_dialect != RdbDialect::Redis && size.has_arrays {
         log::warning("Arrays require rdb-dialect redis: other servers reject a file that contains one.");
     }
+    if config.rdb_dialect != RdbDialect::Redis && size.has_bitmaps {
+        log::warning(
+            "The file has native bitmaps, so only Russet and Redis 8.12 can load it; `russet convert` writes them as strings.",
+        );
+    }
     if config.rdb_dialect != RdbDialect::Redis && !server.keyspace.indexes.all().is_empty() {
         log::warning(
             "The file has search indexes, so only Russet and Redis with RediSearch can load it; `russet convert` omits them.",

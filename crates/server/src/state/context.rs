@@ -11,7 +11,7 @@ use crate::storage::Shared;
 
 use super::client::{Client, ClientFlags, ClientId};
 use super::older_replicas::OlderReplicas;
-use super::propagation::Propagation;
+use super::propagation::{Listeners, Propagation};
 use super::table::CommandId;
 use super::workers::Prepared;
 use super::{DebugSwitches, Server};
@@ -96,6 +96,12 @@ impl DataContext<'_> {
     /// command.
     pub fn propagates(&self) -> bool {
         self.propagation.enabled
+    }
+
+    /// Whether this server decides how the command's result is represented on every copy of the data. That is not so
+    /// for a replayed command, on a writable replica, or in a script that has restricted its propagation.
+    pub fn decides_representation(&mut self) -> bool {
+        !self.is_repeated() && self.config.replicaof.host.is_empty() && self.propagation.listeners == Listeners::All
     }
 
     /// The allocation of a long argument, which a value can keep without copying. None for short arguments.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::spec::{Begin, CommandInfo, Find, KeySpec};
+use crate::spec::{Begin, CommandInfo, Find, KeySpec, Properties};
 
 use super::command::Command;
 use super::metrics::Histogram;
@@ -70,6 +70,11 @@ impl CommandEntry {
         &self.command.info
     }
 
+    /// Whether COMMAND and ACL CAT show the command.
+    pub fn is_listed(&self) -> bool {
+        !self.info().has(Properties::REPLAY_ONLY)
+    }
+
     /// Does the request have a valid number of arguments? The declared arity is Redis's, which some of Valkey's options
     /// exceed.
     #[inline]
@@ -98,6 +103,8 @@ pub struct CommandTable {
     keys: Vec<u64>,
     /// The commands that have another name than their original one.
     renamed: Vec<CommandId>,
+    /// The commands with `Properties::REPLAY_ONLY`, which are not among the `names`.
+    replay_only: Vec<CommandId>,
 }
 
 /// `name_key` is unique for names of up to this length, which therefore need no comparison of their bytes.
@@ -140,10 +147,15 @@ impl CommandTable {
             names: Vec::new(),
             keys: Vec::new(),
             renamed: Vec::new(),
+            replay_only: Vec::new(),
         };
         for command in commands {
             let id = table.add(command.info.name.to_owned(), command, None);
-            table.names.push((command.info.name.as_bytes().to_vec(), id));
+            if command.info.has(Properties::REPLAY_ONLY) {
+                table.replay_only.push(id);
+            } else {
+                table.names.push((command.info.name.as_bytes().to_vec(), id));
+            }
             for sub in command.handler.subcommands() {
                 let full_name = format!("{}|{}", command.info.name, sub.info.name);
                 if full_name == absent {
@@ -209,6 +221,11 @@ impl CommandTable {
     /// Looks up a renamed command by its original name, ignoring case.
     pub(crate) fn lookup_renamed(&self, name: &[u8]) -> Option<CommandId> {
         self.renamed.iter().copied().find(|&id| name.eq_ignore_ascii_case(self.entry(id).full_name.as_bytes()))
+    }
+
+    /// Looks up a command that is unknown to clients, ignoring case.
+    pub fn lookup_replay_only(&self, name: &[u8]) -> Option<CommandId> {
+        self.replay_only.iter().copied().find(|&id| name.eq_ignore_ascii_case(self.entry(id).full_name.as_bytes()))
     }
 
     /// Looks up a subcommand of a container command, ignoring case.

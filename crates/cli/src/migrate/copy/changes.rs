@@ -98,7 +98,8 @@ impl Changes {
             (b"flushall" | b"flushdb" | b"swapdb" | b"sflush" | b"trimslots", _) => self.gap = Some(FLUSHED),
             _ => {}
         }
-        let id = table.lookup(&name).map(|id| words.get(1).and_then(|sub| table.lookup_sub(id, sub)).unwrap_or(id));
+        let id = table.lookup(&name).or_else(|| table.lookup_replay_only(&name));
+        let id = id.map(|id| words.get(1).and_then(|sub| table.lookup_sub(id, sub)).unwrap_or(id));
         let info = id.map(|id| table.entry(id).info()).filter(|info| info.arity.allows(words.len()));
         if info.is_some_and(|info| !info.flags.has(Flags::WRITE)) {
             return;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Buf;
 use clap::ValueEnum;
 use futures_util::future::{Either, join_all, select, try_join};
+use russet_protocols::replication::Feature;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -274,12 +275,21 @@ async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
         return Ok(false);
     }
     let mut connection = client.connect(&node.address).await?;
-    let capabilities = ["REPLCONF", "capa", "eof", "capa", "redis-8.12"];
+    let capabilities = capabilities();
     let [psync, user, replconf] = connection.pipeline([&["PSYNC"], &["ACL", "WHOAMI"], &capabilities]).await?;
     let exists = psync.is_err_and(|error| error.reply().starts_with("ERR wrong number"));
     let user = optional(user)?.map_or(String::new(), |user| user.text());
     let verdict = optional(connection.call(&["ACL", "DRYRUN", &user, "PSYNC", "?", "-1"]).await)?;
     Ok(exists && verdict.is_none_or(|verdict| verdict.bytes() == b"OK") && optional(replconf)?.is_some())
+}
+
+/// The request that announces every data feature, so that a Russet master refuses no command for the sake of the feed.
+fn capabilities() -> Vec<&'static str> {
+    let mut request = vec!["REPLCONF", "capa", "eof", "capa", "redis-8.12"];
+    for feature in Feature::NAMED_CAPABILITIES {
+        request.extend(["capa", feature.name()]);
+    }
+    request
 }
 
 /// Starts the replication stream, and returns its offset. If the master has a backlog, it takes no snapshot.
@@ -298,7 +308,7 @@ async fn attach(connection: &mut Connection) -> Result<u64> {
     if hello.is_none_or(|hello| hello.elements().iter().any(|subscribers| subscribers.count() > 0)) {
         optional(connection.call(&["REPLCONF", "listening-port", "65536"]).await)?;
     }
-    connection.call(&["REPLCONF", "capa", "eof", "capa", "redis-8.12"]).await?;
+    connection.call(&capabilities()).await?;
     let info = Fields::parse(&connection.call(&["INFO", "replication"]).await?);
     let offset = info.number("master_repl_offset");
     send(

@@ -9,6 +9,7 @@ use crate::admin::address::Address;
 use crate::admin::{Client, Error, ErrorKind, Fault, Fields, FrameExt, Node, Result, bail};
 use crate::endpoint::Endpoint;
 use crate::key_scan;
+use crate::migrate::compatibility::BITMAP_DIRECTIVE;
 use crate::migrate::facts::{is_master, is_same, optional};
 use crate::migrate::layout::SWAP_HINT;
 use crate::migrate::sentinel::Sentinel;
@@ -130,6 +131,10 @@ impl<'a> Side<'a> {
 
     /// None if the server refuses COMMAND INFO, or replies with an empty array. An unknown command has a null element.
     pub(super) async fn has_command(&self, node: &Node, name: &str) -> Result<Option<bool>> {
+        if name == BITMAP_DIRECTIVE {
+            let reply = optional(self.session.client.call(&node.address, &["CONFIG", "GET", name]).await)?;
+            return Ok(reply.map(|reply| !reply.elements().is_empty()));
+        }
         let reply = optional(self.session.client.call(&node.address, &["COMMAND", "INFO", name]).await)?;
         let description = reply.as_ref().and_then(|reply| reply.elements().first());
         Ok(description.map(|description| !description.elements().is_empty()))

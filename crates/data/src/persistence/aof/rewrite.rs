@@ -193,7 +193,8 @@ impl CommandSink {
             | Type::TDigest
             | Type::Json
             | Type::TimeSeries
-            | Type::Suggestions => self.write_restore(entry)?,
+            | Type::Suggestions
+            | Type::Bitmap => self.write_restore(entry)?,
             Type::String => self.write_string(key, entry),
             Type::List => self.write_list(key, entry)?,
             Type::Set => self.write_set(key, entry)?,
@@ -331,7 +332,10 @@ impl CommandSink {
     /// Writes a RESTORE command, for a value that no other command can recreate.
     fn write_restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
         let Some(value) = module::value(entry) else { return Ok(()) };
-        let payload = encode::dump_snapshot(entry.value_type(), value);
+        let payload = match entry.value_type() {
+            Type::Bitmap => encode::dump(entry),
+            type_ => encode::dump_snapshot(type_, value),
+        };
         // A server with the default `proto-max-bulk-len` does not accept a longer argument in a request.
         if payload.len() as u64 > ARGUMENT_MAX {
             let name = entry.value_type().name();

@@ -39,8 +39,8 @@ pub struct BuildLimits {
     idmp: (u32, u32),
     array: (u32, SliceLimits),
     seed: HashSeed,
-    /// The memory that the process may use, which bounds the strings that roaring bitmaps expand to. Zero if unknown.
-    pub(super) process_limit: usize,
+    /// The memory that the process may use. Zero if unknown.
+    process_limit: usize,
     /// The maximum memory of the arrays of one filter or sketch, in bytes.
     pub paged_bytes_max: usize,
 }
@@ -179,7 +179,8 @@ impl<'l> Building<'l> {
             | Type::TDigest
             | Type::Json
             | Type::TimeSeries
-            | Type::Suggestions => list::EMPTY,
+            | Type::Suggestions
+            | Type::Bitmap => list::EMPTY,
         };
         let mut entry = head.entry(type_, value);
         if type_ == Type::Hash {

@@ -8,7 +8,7 @@ use crate::base::Texts;
 use crate::base::number::{parse_f64, parse_i64, parse_u64};
 use crate::storage::listpack::{self, Element, backlen};
 use crate::storage::{
-    Array, Headroom, INDEX_MAX, Item, OwnedEntry, TEXT_BYTES_MAX, TOO_LARGE, Type, intset, with_large_entry,
+    Array, BitmapLoader, INDEX_MAX, Item, OwnedEntry, TEXT_BYTES_MAX, Type, intset, with_large_entry,
 };
 use crate::types::hash::EXPIRE_AT_MAX;
 use crate::types::restore_template;
@@ -17,11 +17,8 @@ use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
 use super::{
     BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, opcode, redis_8_12,
-    roaring, stream,
+    stream,
 };
-
-/// The longest string to which a roaring bitmap is expanded: the default of `proto-max-bulk-len`.
-const BITMAP_BYTES_MAX: u64 = 512 << 20;
 
 /// Whether a DUMP payload ends in a known RDB version and a valid checksum. The checksum is not verified if
 /// `skip_checksum` is set, or if it is zero. Servers that send values to each other leave it at zero, as in RDB files.
@@ -157,7 +154,7 @@ impl Decoder {
                 self.read_listpack(reader)?;
                 self.set_of_pairs(reader, head, soonest)
             }
-            code::BITMAP_ROARING => self.bitmap(reader, head).map(Some),
+            code::BITMAP_ROARING => bitmap(reader, head).map(Some),
             code::SET_INTSET => {
                 self.read_blob(reader)?;
                 intset::validate(&self.blob).map_err(|bad| reader.bad(bad.what))?;
@@ -365,19 +362,6 @@ impl Decoder {
         Ok(build::string_entry(head, &self.blob))
     }
 
-    fn bitmap(&mut self, reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
-        let len = reader.number()?;
-        let headroom = Headroom::below_process_limit(self.limits.process_limit);
-        let free = headroom.bytes().min(self.limits.paged_bytes_max);
-        if len > BITMAP_BYTES_MAX.min(free as u64) {
-            return Err(reader.bad(TOO_LARGE));
-        }
-        self.read_blob(reader)?;
-        let mut string = vec![0; len as usize];
-        roaring::expand(&self.blob, &mut string).ok_or_else(|| reader.bad("a malformed roaring bitmap"))?;
-        Ok(build::owned_string_entry(head, string))
-    }
-
     fn read_blob(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
         self.blob.clear();
         reader.string_to(&mut self.blob)
@@ -577,6 +561,15 @@ impl Decoder {
         }
         Ok(building.map(Building::finish))
     }
+}
+
+fn bitmap(reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
+    let len_bytes = reader.number()?;
+    let mut loader = BitmapLoader::new(len_bytes).ok_or_else(|| reader.bad("a bitmap that is too long"))?;
+    let string = reader.string_head()?;
+    reader.long_body(string, &mut |part| loader.push(part))?;
+    let bitmap = loader.finish().ok_or_else(|| reader.bad("a malformed roaring bitmap"))?;
+    Ok(build::module_entry(head, Type::Bitmap, Box::new(bitmap)))
 }
 
 /// Reads a field's name and value into `buffer`. Returns the length of the name, and the field's expiry.

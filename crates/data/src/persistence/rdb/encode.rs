@@ -169,6 +169,7 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::Stream if form == Form::Redis && stream::read(entry).is_some_and(stream::has_extras) => code::STREAM_5,
         Type::Stream => code::STREAM_3,
         Type::Array => code::ARRAY,
+        Type::Bitmap => code::BITMAP_ROARING,
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo
@@ -227,6 +228,8 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
         Type::String => writer.string_value(entry),
         Type::Stream => writer.stream(entry, kind),
         Type::Array => writer.array(entry),
+        Type::Bitmap if kind == code::STRING => module::write_bitmap_as_string(writer.out, entry, compression),
+        Type::Bitmap => module::write_untagged(writer.out, entry, compression),
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo
@@ -255,7 +258,7 @@ pub(crate) fn value_of_copy(
     let entry = copy.entry();
     let type_ = entry.value_type();
     let soonest = next_field_expiry(entry).unwrap_or(0);
-    if !matches!(entry.encoding(), Encoding::Dict | Encoding::Tree | Encoding::Module) {
+    if !matches!(entry.encoding(), Encoding::Dict | Encoding::Tree) && kind != code::MODULE_2 {
         return value(out, entry, kind, compression);
     }
     let mut writer = Writer { out, compression };

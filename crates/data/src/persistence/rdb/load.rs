@@ -9,7 +9,6 @@ use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy, LoadedKey};
 use crate::persistence::aof::CommandBatch;
 use crate::persistence::pinned;
 use crate::search::catalog::Catalog;
-use crate::storage::TOO_LARGE;
 use crate::storage::template::{TEMPLATE_HINT_FIELD, expect_templates};
 use crate::types::module;
 
@@ -638,12 +637,6 @@ impl<'a> RdbLoader<'a> {
         let lru = access.bits(&policy, self.options.now);
         let head = Head { key: &self.key, expire, lru };
         let entry = self.decoder.value(&mut self.reader, kind, head);
-        if kind == code::BITMAP_ROARING && entry.as_ref().is_err_and(|bad| bad.what == TOO_LARGE) {
-            return Err(LoadError::Unwanted(format!(
-                "Key '{}' is a roaring bitmap. As a string it would exceed 512 MB or the process's memory limit",
-                log::user_data(&self.key.escape_ascii().to_string())
-            )));
-        }
         let entry = entry.inspect_err(|_| {
             if !self.yields_metadata {
                 let key = self.key.escape_ascii().to_string();

@@ -15,7 +15,6 @@ mod load;
 pub mod module;
 mod reader;
 mod redis_8_12;
-mod roaring;
 mod save;
 mod skip;
 pub mod sliced_dump;
@@ -56,7 +55,7 @@ pub fn version_of(kind: u8) -> u16 {
         code::HASH_METADATA | code::HASH_LISTPACK_EX => VERSION_FIELD_TTL,
         code::SET_LISTPACK | code::STREAM_3 => VERSION_SET_LISTPACK,
         code::STREAM_4 | code::STREAM_5 | code::ARRAY => VERSION_STREAM_5,
-        code::SET_METADATA => redis_8_12::VERSION_REDIS_8_12,
+        code::SET_METADATA | code::BITMAP_ROARING => redis_8_12::VERSION_REDIS_8_12,
         _ => VERSION_OLDEST,
     }
 }

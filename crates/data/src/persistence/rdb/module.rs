@@ -1,9 +1,10 @@
-//! The RDB envelope of module values: the type's id, tagged fields, and an end tag.
+//! The RDB envelope of module values: the type's id, tagged fields, and an end tag. A core type that implements
+//! `ModuleValue` has the same fields without the envelope and the tags.
 
 use crate::base::lzf;
 use crate::storage::{Chunks, EntryRef, Fidelity, FieldReader, FieldWriter, ModuleValue, PagedBytes, TOO_LARGE, Type};
-use crate::types::is_newer_series;
 use crate::types::module::{self, ModuleType};
+use crate::types::{is_newer_series, native_bitmap};
 
 use super::build::BuildLimits;
 use super::encode::{Compression, Out, length, string};
@@ -24,7 +25,7 @@ const CONTIGUOUS_BYTES_MAX: usize = 64 * 1024;
 pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
     let value = module::value(entry).expect("a module value");
     length(out, rdb_id(entry.value_type(), value));
-    value.save(&mut TaggedWriter { out, compression });
+    value.save(&mut RdbFieldWriter { out, compression, tags: Tags::Present });
     length(out, END);
 }
 
@@ -37,8 +38,20 @@ pub(super) fn write_snapshot(
     fidelity: Fidelity,
 ) {
     length(out, rdb_id(type_, &*value));
-    value.save_snapshot(&mut TaggedWriter { out, compression }, fidelity);
+    value.save_snapshot(&mut RdbFieldWriter { out, compression, tags: Tags::Present }, fidelity);
     length(out, END);
+}
+
+/// Appends the body of a core type that implements `ModuleValue`.
+pub(super) fn write_untagged(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
+    let value = module::value(entry).expect("a module value");
+    value.save(&mut RdbFieldWriter { out, compression, tags: Tags::Absent });
+}
+
+/// Appends the string that has the same bits as a native bitmap.
+pub(super) fn write_bitmap_as_string(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
+    let bitmap = native_bitmap::read(entry).expect("a bitmap");
+    write_chunks(out, &|visit| bitmap.for_each_chunk(visit), compression);
 }
 
 /// The ID of the type, with the oldest encoding version that can hold the value.
@@ -70,7 +83,7 @@ pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Typ
 /// Appends a module AUX record after its opcode.
 pub(super) fn write_aux(out: &mut impl Out, id: u64, write: impl FnOnce(&mut dyn FieldWriter)) {
     length(out, id);
-    write(&mut TaggedWriter { out, compression: Compression::None });
+    write(&mut RdbFieldWriter { out, compression: Compression::None, tags: Tags::Present });
     length(out, END);
 }
 
@@ -121,34 +134,50 @@ impl FieldReader for AuxFields {
     }
 }
 
-struct TaggedWriter<'a, O> {
-    out: &'a mut O,
-    compression: Compression,
+/// Whether each field is preceded by its tag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tags {
+    Present,
+    Absent,
 }
 
-impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
+struct RdbFieldWriter<'a, O> {
+    out: &'a mut O,
+    compression: Compression,
+    tags: Tags,
+}
+
+impl<O: Out> RdbFieldWriter<'_, O> {
+    fn tag(&mut self, tag: u64) {
+        if self.tags == Tags::Present {
+            length(self.out, tag);
+        }
+    }
+}
+
+impl<O: Out> FieldWriter for RdbFieldWriter<'_, O> {
     fn number(&mut self, value: u64) {
-        length(self.out, NUMBER);
+        self.tag(NUMBER);
         length(self.out, value);
     }
 
     fn double(&mut self, value: f64) {
-        length(self.out, DOUBLE);
+        self.tag(DOUBLE);
         self.out.buffer().extend_from_slice(&value.to_le_bytes());
     }
 
     fn string(&mut self, bytes: &[u8]) {
-        length(self.out, STRING);
+        self.tag(STRING);
         string(self.out, bytes, self.compression);
     }
 
     fn incompressible(&mut self, bytes: &[u8]) {
-        length(self.out, STRING);
+        self.tag(STRING);
         string(self.out, bytes, Compression::None);
     }
 
     fn chunked(&mut self, chunks: Chunks<'_>) {
-        length(self.out, STRING);
+        self.tag(STRING);
         write_chunks(self.out, chunks, self.compression);
     }
 
@@ -159,7 +188,7 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
             self.string(&head);
             return self.out.spill();
         }
-        length(self.out, STRING);
+        self.tag(STRING);
         // Filters and sketches fill their arrays evenly, so the first bytes show whether the whole array compresses
         // well. Redis cannot decompress a string of 4 GiB or more.
         let may_compress = self.compression == Compression::Lzf && u32::try_from(bytes.len()).is_ok();

@@ -25,13 +25,14 @@ use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::persistence::workers::{Pending, Workers};
 use crate::search::catalog::Catalog;
 use crate::storage::template::{TEMPLATE_HINT_FIELD, TemplateHints};
-use crate::storage::{Encoding, EntryCopy, Fidelity, Type};
+use crate::storage::{Bitmap, EntryCopy, EntryRef, Fidelity, Type};
+use crate::types::native_bitmap;
 
 use super::encode::{self, Compression, Form, Out};
 use super::redis_8_12::{FEATURES_FIELD, VERSION_REDIS_8_12};
 use super::{
-    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, functions, indexes,
-    opcode,
+    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, code, functions,
+    indexes, opcode,
 };
 
 /// The buffer is flushed at this size. The sink yields the CPU only on a flush, so this limits uninterrupted work to a
@@ -94,7 +95,8 @@ pub struct RdbOptions {
     /// The access tracking settings, which `access` needs.
     pub policy: KeyspacePolicy,
     /// Whether to omit vector sets, filters, sketches and indexes, for a server that would reject a file containing
-    /// them. JSON documents are never omitted, because Valkey and Redis 7 have modules that load them.
+    /// them. JSON documents are never omitted, because Valkey and Redis 7 have modules that load them. Native bitmaps
+    /// become strings, unless they are longer than a string may be.
     pub omits_module_types: bool,
     /// How values that buffer their input are stored.
     pub fidelity: Fidelity,
@@ -107,7 +109,7 @@ impl RdbOptions {
     pub(crate) fn signature(&self) -> String {
         match (self.form, self.size.has_field_expiry) {
             (Form::Redis70, _) => format!("REDIS{VERSION_OLDEST:04}"),
-            (Form::Redis, _) if self.aux.iter().any(|(name, _)| *name == FEATURES_FIELD) => {
+            (Form::Redis, _) if self.size.has_bitmaps || self.aux.iter().any(|(name, _)| *name == FEATURES_FIELD) => {
                 format!("REDIS{VERSION_REDIS_8_12:04}")
             }
             (Form::Redis, _) if self.size.has_stream_extras || self.size.has_arrays => {
@@ -146,6 +148,7 @@ struct KeyOptions {
     form: Form,
     compression: Compression,
     fidelity: Fidelity,
+    omits_module_types: bool,
     access: AccessNote,
     policy: KeyspacePolicy,
     now: UnixMillis,
@@ -347,8 +350,20 @@ impl RdbWriter {
 }
 
 impl KeyOptions {
-    fn of(&RdbOptions { form, compression, fidelity, access, policy, now, .. }: &RdbOptions) -> KeyOptions {
-        KeyOptions { form, compression, fidelity, access, policy, now }
+    fn of(options: &RdbOptions) -> KeyOptions {
+        let &RdbOptions { form, compression, fidelity, omits_module_types, access, policy, now, .. } = options;
+        KeyOptions { form, compression, fidelity, omits_module_types, access, policy, now }
+    }
+
+    /// The type byte under which an entry is written.
+    fn kind_of(&self, entry: EntryRef<'_>) -> u8 {
+        /// The default of `proto-max-bulk-len`.
+        const STRING_BYTES_MAX: u64 = 512 << 20;
+        let fits_string = |bitmap: &Bitmap| bitmap.len_bytes() <= STRING_BYTES_MAX;
+        if self.omits_module_types && native_bitmap::read(entry).is_some_and(fits_string) {
+            return code::STRING;
+        }
+        encode::kind_of(entry, self.form)
     }
 
     fn write(&self, out: &mut impl Out, copy: &mut EntryCopy<'_>) {
@@ -371,7 +386,7 @@ impl KeyOptions {
         if entry.is_blessed() && self.form == Form::Redis {
             out.buffer().push(opcode::BLESSED);
         }
-        let kind = encode::kind_of(entry, self.form);
+        let kind = self.kind_of(entry);
         out.buffer().push(kind);
         encode::string(out, entry.key(), self.compression);
         encode::value_of_copy(out, copy, kind, self.compression, self.fidelity);
@@ -400,8 +415,9 @@ impl PieceSink for RdbWriter {
         self.write_pending(0)?;
         for (db, mut copy) in piece.iter_mut() {
             self.select(db);
-            let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().value_type() != Type::Json;
-            if self.options.omits_module_types && is_optional {
+            let is_optional =
+                |entry: EntryRef<'_>| options.kind_of(entry) == code::MODULE_2 && entry.value_type() != Type::Json;
+            if self.options.omits_module_types && is_optional(copy.entry()) {
                 *self.left_out.entry(copy.entry().value_type().name()).or_default() += 1;
             } else {
                 options.write(self, &mut copy);

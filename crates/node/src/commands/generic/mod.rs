@@ -4,7 +4,7 @@ mod bless;
 mod expire;
 mod flush;
 mod migrate;
-mod object;
+pub(super) mod object;
 pub(in crate::commands) mod scan;
 mod sort;
 

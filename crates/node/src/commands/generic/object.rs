@@ -115,6 +115,7 @@ pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Type::Hash => types::hash::encoding_name(entry),
         Type::Stream => "stream",
         Type::Array => "sliced-array",
+        Type::Bitmap => "bitmap-roaring",
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo

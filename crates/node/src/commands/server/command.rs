@@ -158,7 +158,8 @@ fn command_getkeysandflags(cx: &mut ServerContext<'_>) -> CommandResult {
 fn keys_of(cx: &ServerContext<'_>) -> Result<Vec<(usize, KeyFlags)>, CommandError> {
     let request = &cx.argv[2..];
     let table = &cx.server.commands;
-    let mut id = table.lookup(request[0]).ok_or(CommandError::err("Invalid command specified"))?;
+    let named = table.lookup(request[0]).or_else(|| table.lookup_replay_only(request[0]));
+    let mut id = named.ok_or(CommandError::err("Invalid command specified"))?;
     if let Some(sub) = request.get(1)
         && !table.entry(id).subcommands.is_empty()
     {
@@ -310,7 +311,7 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     let mark = cx.reply.mark();
     let mut count = 0;
-    for (_, entry) in cx.server.commands.iter().filter(|(_, entry)| is_wanted(entry)) {
+    for (_, entry) in cx.server.commands.iter().filter(|(_, entry)| entry.is_listed() && is_wanted(entry)) {
         cx.reply.bulk(entry.full_name.as_bytes());
         count += 1;
     }
@@ -319,7 +320,7 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn top_level(table: &CommandTable) -> impl Iterator<Item = CommandId> {
-    table.iter().filter(|(_, entry)| entry.parent.is_none()).map(|(id, _)| id)
+    table.iter().filter(|(_, entry)| entry.parent.is_none() && entry.is_listed()).map(|(id, _)| id)
 }
 
 /// A set of simple strings.

@@ -11,13 +11,14 @@ use crate::resp::{CommandError, Reply};
 use crate::service::{load, snapshot, snapshot_queue};
 use crate::spec::*;
 use crate::state::context::{float, integer};
-use crate::state::{Command, CommandResult, DebugSwitches, Freeing, Handler, Outcome, ServerContext};
+use crate::state::{ClientFlags, Command, CommandResult, DebugSwitches, Freeing, Handler, Outcome, ServerContext};
 use crate::storage::{Encoding, EntryRef, Object, Type, Value};
 use crate::types::digest::{self, Digest};
-use crate::types::string;
+use crate::types::{native_bitmap, string};
 
 use super::config::rewrite_file;
 use crate::base::number;
+use crate::commands::generic::object;
 use crate::commands::help;
 use crate::keyspace::lru;
 use crate::persistence::rdb::encode;
@@ -38,7 +39,8 @@ pub(super) const DEBUG: Command = Command {
     handler: Handler::Server(debug),
 };
 /// Subcommands whose replies reveal data, and are therefore held back like those of reads.
-const DATA_SUBCOMMANDS: [&[u8]; 6] = [b"digest", b"digest-value", b"htstats", b"htstats-key", b"listpack", b"object"];
+const DATA_SUBCOMMANDS: [&[u8]; 7] =
+    [b"bitmap-raw", b"digest", b"digest-value", b"htstats", b"htstats-key", b"listpack", b"object"];
 
 fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
     let name = cx.argv[1].to_ascii_lowercase();
@@ -53,6 +55,9 @@ fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
         (b"digest", []) => write_digest(cx),
         (b"digest-value", keys) => write_digests(cx, keys),
         (b"object", [key]) => object(cx, key)?,
+        (b"bitmap-raw", [key]) => bitmap_raw(cx, key)?,
+        (b"mark-internal-client", []) => mark_internal_client(cx, true),
+        (b"mark-internal-client", [word]) if word.eq_ignore_ascii_case(b"unmark") => mark_internal_client(cx, false),
         (b"populate", [count, rest @ ..]) if rest.len() <= 2 => populate(cx, count, rest)?,
         (b"protocol", [kind]) => protocol(cx, kind)?,
         (b"replicate", argv @ [_, ..]) => {
@@ -103,6 +108,25 @@ fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
         _ => return Err(CommandError::subcommand_syntax("DEBUG", cx.argv[1])),
     }
     Ok(Outcome::Done)
+}
+
+/// Replies with the string that has the same bits as a native bitmap.
+fn bitmap_raw(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> {
+    let bytes_max = cx.server.config.proto_max_bulk_len;
+    let bitmap = native_bitmap::read(inspect(cx, key)?).ok_or(CommandError::WrongType)?;
+    if bitmap.len_bytes() > bytes_max {
+        return Err(CommandError::err("bitmap length exceeds proto-max-bulk-len"));
+    }
+    let mut bytes = Vec::new();
+    bitmap.for_each_chunk(&mut |chunk| bytes.extend_from_slice(chunk));
+    cx.reply.bulk_owned(bytes);
+    Ok(())
+}
+
+fn mark_internal_client(cx: &mut ServerContext<'_>, is_marked: bool) {
+    let flags = &mut cx.client().flags;
+    *flags = if is_marked { flags.or(ClientFlags::REPLAYS) } else { flags.without(ClientFlags::REPLAYS) };
+    cx.reply.ok();
 }
 
 /// Crashes the server on purpose, to exercise the crash report. Returns only if it did not crash.
@@ -223,6 +247,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
         &[
             ("AOF-FLUSH-SLEEP <microseconds>", &["Sets a delay before each write to the append-only file."]),
             ("ASSERT", &["Crashes the server with a failed assertion."]),
+            ("BITMAP-RAW <key>", &["Returns the string that has the same bits as a native bitmap."]),
             ("CHANGE-REPL-ID", &["Generates a new replication ID."]),
             ("CLIENT-EVICTION", &["Reports the memory usage of each client. Requires maxmemory-clients."]),
             (
@@ -241,6 +266,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
             ("LISTPACK <key>", &["Logs the size of a listpack-encoded value."]),
             ("LOADAOF", &["Flushes the dataset and loads the append-only file."]),
             ("LOG <line>", &["Writes a line to the log."]),
+            ("MARK-INTERNAL-CLIENT [UNMARK]", &["Lets this connection send BITCONVERT and BITROAROP, like a master."]),
             ("OBJECT <key>", &["Reports the encoding, serialized length and idle time of a key's value."]),
             ("OOM", &["Crashes the server with a failed allocation."]),
             ("PANIC", &["Crashes the server with a panic."]),
@@ -370,7 +396,7 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Encoding::Tree => "skiplist",
         Encoding::Stream => "stream",
         Encoding::Array => "sliced-array",
-        Encoding::Module => "raw",
+        Encoding::Module => object::encoding_name(entry),
     }
 }
 

@@ -5,9 +5,9 @@
 //! Under `sync-replication`, the *in-sync set* lists the servers that have every acknowledged write.
 
 use crate::base::{MonoTime, PinnedDatabases, ReplOffset, log};
-use crate::replication::compression;
 use crate::replication::early::Way;
 use crate::replication::sync_replication::wire::Introduction;
+use crate::replication::{Feature, compression};
 
 use super::{Compression, MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
 
@@ -513,6 +513,9 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool, offers_compress
     ];
     for (_, name) in optional.into_iter().filter(|(has, _)| *has) {
         capabilities.extend([b"capa", name.as_bytes()]);
+    }
+    for feature in Feature::NAMED_CAPABILITIES {
+        capabilities.extend([b"capa", feature.name().as_bytes()]);
     }
     let introduction = greeting.introduction.emit();
     capabilities.extend([b"capa", introduction.as_bytes()]);

@@ -176,13 +176,7 @@ fn create_empty_base(
         let file = disk.create(&path)?;
         return file.sync();
     }
-    let size = SnapshotSize {
-        dbs: Vec::new(),
-        has_field_expiry: false,
-        has_stream_extras: false,
-        has_arrays: false,
-        pinned: Default::default(),
-    };
+    let size = SnapshotSize::default();
     // No manifest is being written yet, so the base can use that temporary name.
     let temp = names.path(&names.temp_manifest());
     let syncs_incrementally = false;

@@ -189,7 +189,7 @@ fn is_within_repl_timeout(server: &Server, then: MonoTime) -> bool {
 }
 
 /// The features that a replica needs in order to load a snapshot of the keyspace. `VectorOptions` is never among them,
-/// because Redis loads such a field as plain HNSW. Nor are the features that depend on a release of Redis or Valkey:
+/// because Redis loads such a field as plain HNSW. Nor are the features that every Russet has:
 /// the replica itself rejects an RDB version that it cannot read, and a snapshot for Valkey omits vector sets.
 fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     let mut features = FeatureSet::EMPTY;
@@ -204,6 +204,9 @@ fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     }
     if keyspace.has_series_or_suggestions() {
         features.insert(Feature::TimeSeriesOrSuggestions);
+    }
+    if keyspace.has_bitmaps() {
+        features.insert(Feature::Bitmaps);
     }
     if search_extension(keyspace).is_some() {
         features.insert(Feature::SearchExtensions);

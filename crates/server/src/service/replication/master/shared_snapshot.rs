@@ -127,6 +127,7 @@ fn plan_snapshot(server: &Server, waiting: &[&Replica]) -> Option<SnapshotPlan> 
     let keyspace = &server.keyspace;
     let exceeds_redis_7_0 = keyspace.has_stream_extras
         || keyspace.has_arrays
+        || keyspace.has_bitmaps()
         || !keyspace.redis_8_12_features().is_empty()
         || (0..keyspace.databases()).any(|db| keyspace.keys_with_field_expiry(DbIndex(db as u16)) > 0);
     let delivery = if is_streamed {
