@@ -746,7 +746,7 @@ fn rdb_bytes_max(file: usize) -> i64 {
 
 fn load_rdb(file: Vec<u8>, checksum: bool) {
     let mut limits = BuildLimits::new(&Config::default(), seed());
-    // Only this limit bounds the string of a roaring bitmap.
+    // Only this limit bounds the arrays of a filter or sketch.
     limits.paged_bytes_max = 64 << 10;
     let options = LoadOptions {
         limits,

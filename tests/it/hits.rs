@@ -15,7 +15,7 @@ use crate::runner::{Target, TestNode, Where};
 pub const TABLE: &str = include_str!("../data/keyspace_hits.tsv");
 
 /// Commands that name keys and are not in the table: no server at hand knows them, or they read what others in the table read.
-const ELSEWHERE: [&str; 40] = [
+const ELSEWHERE: [&str; 52] = [
     "bitconvert",
     "bitrangeintarray",
     "bitroarop",
@@ -34,6 +34,18 @@ const ELSEWHERE: [&str; 40] = [
     "increx",
     "lmovem",
     "migrate",
+    "phdel",
+    "phget",
+    "phgetall",
+    "phmget",
+    "phmset",
+    "phpathcount",
+    "phpathdel",
+    "phpathexists",
+    "phpathscan",
+    "phprefixes",
+    "phscan",
+    "phset",
     "restore-asking",
     "saddex",
     "sdiffcard",

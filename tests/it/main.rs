@@ -6,6 +6,7 @@ mod aof_rewrite;
 mod audit;
 mod backpressure;
 mod backup;
+mod bitmap_storage;
 mod bounds;
 #[path = "../support/client.rs"]
 mod client;
@@ -31,10 +32,12 @@ mod lua;
 mod many_names;
 mod memory;
 mod migrate;
+mod newest_types;
 #[path = "../support/node.rs"]
 mod node;
 mod older_replicas;
 mod overload;
+mod path_hash_storage;
 mod pipelines;
 mod propagation;
 mod proxy;

@@ -6,7 +6,13 @@ use crate::runner::{TestNode, encode};
 const REDIS: &str = "listening-port 7000 capa eof capa psync2";
 const RUSSET_0_3: &str = "listening-port 7000 capa eof capa psync2 capa russet";
 const RUSSET_0_4: &str = "listening-port 7000 capa eof capa psync2 capa russet capa redis-8.12 capa timeseries";
+const RUSSET_0_9: &str = RUSSET_0_4;
+const VALKEY_9_1: &str = "listening-port 7000 capa eof capa psync2 version 9.1.0";
+const VALKEY_9_2: &str = "listening-port 7000 capa eof capa psync2 version 9.2.0";
+const RUSSET_NEWEST: &str = "listening-port 7000 capa eof capa psync2 capa russet capa redis-8.12 capa timeseries \
+                             capa bitmaps capa path-hashes";
 
+const PHSET: &str = "PHSET s /a FIELDS 1 f v";
 const SADDEX: &str = "SADDEX s EX 1000 MEMBERS 1 a";
 const LMOVEM: &str = "LMOVEM l m LEFT LEFT";
 const VAMANA: &str = "FT.CREATE v SCHEMA v VECTOR SVS-VAMANA 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2";
@@ -296,10 +302,75 @@ fn info_lists_a_locked_out_replica_until_it_syncs_or_stops_asking() {
     assert_eq!(info(&mut node, "locked_out_replicas"), "0");
 }
 
+#[test]
+fn bitmaps_and_path_hashes_need_a_replica_that_has_them() {
+    // The flags say whether the replica has bitmaps, and whether it has path hashes.
+    let replicas = [
+        (RUSSET_NEWEST, "10", [true, true]),
+        (RUSSET_0_9, "17", [false, false]),
+        (REDIS, "15", [false, false]),
+        (REDIS, "17", [true, false]),
+        (VALKEY_9_1, "17", [false, false]),
+        (VALKEY_9_2, "17", [false, true]),
+    ];
+    for (options, assumed, has_types) in replicas {
+        let requests = [("SETBIT s 1 1", has_types[0]), ("BITOP NOT s text", has_types[0]), (PHSET, has_types[1])];
+        for (request, is_supported) in requests {
+            let [mut attached, mut alone] = [master_node(), master_node()];
+            for node in [&mut attached, &mut alone] {
+                node.ask(&format!("CONFIG SET replica-assumed-rdb-version {assumed} bitmap-default-roaring yes"));
+                node.ask("SET text x");
+            }
+            attach(&mut attached, "r", options);
+            let is_accepted = !attached.ask(request).contains("a replica whose version lacks it");
+            assert_eq!(is_accepted, is_supported, "{request} beside {options}");
+            assert_eq!(attached.ask("EXISTS s") == "(int) 1", is_supported);
+            assert!(attached.is_connected("r"));
+
+            let before = psync_at_end(&mut alone);
+            alone.ask(request);
+            assert_eq!(alone.ask("EXISTS s"), "(int) 1");
+            let is_locked_out = request_sync(&mut alone, "early", options, "PSYNC ? -1").starts_with("-NOMASTERLINK");
+            assert_eq!(is_locked_out, !is_supported, "{request} before {options}");
+            alone.ask("DEL s");
+            assert_eq!(resumes(&mut alone, "late", options, &before), is_supported, "{request} before {options}");
+        }
+    }
+}
+
+#[test]
+fn bit_commands_on_strings_are_accepted_beside_an_older_replica() {
+    let mut node = master_node();
+    attach(&mut node, "r", RUSSET_0_9);
+    for request in ["SETBIT s 1 1", "BITFIELD s SET u8 8 1", "BITOP NOT t s", "PHDEL p /a", "PHGET p /a f"] {
+        assert!(!node.ask(request).contains("ERR"), "{request}");
+    }
+    assert!(node.is_connected("r"));
+}
+
+#[test]
+fn a_chained_replica_of_0_9_is_disconnected_before_a_bitmap_or_a_path_hash() {
+    let streams = [
+        commands(&["MULTI", "BITCONVERT s", "SETBIT s 1 1", "EXEC"]),
+        commands(&["SET t x", "BITROAROP NOT s t"]),
+        commands(&[PHSET]),
+        restore_of(PHSET),
+    ];
+    for stream in streams {
+        let mut node = replica_node(&[]);
+        attach(&mut node, "older", RUSSET_0_9);
+        attach(&mut node, "current", RUSSET_NEWEST);
+        receive_from_master(&mut node, &stream);
+        assert!(["bitmap", "pathhash"].contains(&node.ask("TYPE s").as_str()), "{}", stream.escape_ascii());
+        assert!(!node.is_connected("older"), "{}", stream.escape_ascii());
+        assert_eq!(node.read_raw("current"), stream);
+    }
+}
+
 /// A master that has a backlog, but no replica.
 fn master_node() -> TestNode {
     let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
-    request_sync(&mut node, "former", RUSSET_0_4, "PSYNC ? -1");
+    request_sync(&mut node, "former", RUSSET_NEWEST, "PSYNC ? -1");
     node.ask("CLIENT KILL TYPE replica");
     node
 }

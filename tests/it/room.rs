@@ -574,9 +574,9 @@ const ADD_NOTHING: &str = "ardel ardelrange arseek bless|clear blmpop blpop brpo
     cache.invalidate cache.purge cache.release cf.compact cf.del cluster|flushslot del delex delifeq flushall flushdb \
     ft.aliasdel ft.dictdel ft.drop ft.dropindex ft.sugdel function|delete function|flush getdel hdel hgetdel hpersist \
     json.arrpop json.arrtrim json.clear json.del json.forget json.numincrby json.nummultby json.numpowby lmpop lpop \
-    lrem ltrim migrate move persist rpop spersist spop srem swapdb trimslots ts.del ts.deleterule unlink vrem xack \
-    xackdel xautoclaim xcfgset xdel xdelex xgroup|delconsumer xgroup|destroy xgroup|setid xtrim zmpop zpopmax zpopmin \
-    zrem zremrangebylex zremrangebyrank zremrangebyscore";
+    lrem ltrim migrate move persist phdel phpathdel rpop spersist spop srem swapdb trimslots ts.del ts.deleterule \
+    unlink vrem xack xackdel xautoclaim xcfgset xdel xdelex xgroup|delconsumer xgroup|destroy xgroup|setid xtrim zmpop \
+    zpopmax zpopmin zrem zremrangebylex zremrangebyrank zremrangebyscore";
 
 #[test]
 fn every_write_declares_whether_it_adds_memory() {

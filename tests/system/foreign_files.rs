@@ -53,7 +53,7 @@ fn a_damaged_lz4_file_is_refused() {
 fn unsupported_content_is_named() {
     for (file, cause) in [
         (&b"VCS\x01\x03\x00\x01"[..], "an unknown codec"),
-        (b"VALKEY081\x17\x04tree", "Key 'tree' is a path hash"),
+        (b"VALKEY081\x18\x04tree", "Key 'tree' has a newer type of Valkey"),
         (b"VALKEY082", "version 82"),
         (b"REDIS0012\x07\x03cpu\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x63", "'TSDB-TYPE' (encoding version 99)"),
     ] {

@@ -221,7 +221,7 @@ fn the_program_name_selects_the_mode() {
     let [redis, server, number, sha, malloc, bits, build] = words[..] else { panic!("{version}") };
     assert_eq!((code, redis, server, number, sha), (Some(0), "Redis", "server", "v=8.12.0", "sha=00000000:0"));
     assert!(malloc.starts_with("malloc=jemalloc-") && bits == "bits=64" && build.len() == 22, "{version}");
-    assert!(said("valkey-server", "-v").1.starts_with("Valkey server v=9.0.0 sha="));
+    assert!(said("valkey-server", "-v").1.starts_with("Valkey server v=9.2.0 sha="));
     assert!(said("russet", "--version").1.starts_with("Russet server v="));
     for argument in ["help", "--help", "-h"] {
         let (code, text, _) = said("russet", argument);

@@ -137,6 +137,13 @@ VALUES = (
         | ARINSERT k x | ARGETRANGE k {n} {n} | ARLASTITEMS k 1""",
     ),
     Value(
+        "path hash",
+        "",
+        "PHSET k e{n} FIELDS 1 f 1",
+        """PHGET k e{n} f | PHGETALL k e{n} | PHSET k e{n} FIELDS 1 f 2 | PHDEL k e{n}; PHSET k e{n} FIELDS 1 f 1
+        | PHPATHEXISTS k e{n} | PHPATHCOUNT k | PHPATHSCAN k 0 | PHSCAN k e{n} 0 | PHPREFIXES k e{n}""",
+    ),
+    Value(
         "JSON",
         'JSON.SET k $ {{"a":[],"o":{{}},"n":1,"s":"","b":true}}',
         "JSON.ARRAPPEND k $.a {n}; JSON.SET k $.o.e{n} 1",

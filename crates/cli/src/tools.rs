@@ -193,6 +193,9 @@ fn convert_files(
              kept, and other servers then reject the file."
         );
     }
+    if form == Some(Form::Redis) && size.has_path_hashes {
+        eprintln!("Redis lacks path hashes, and rejects a file that contains one. Valkey 9.2 needs the format valkey.");
+    }
     if form.is_some_and(|form| form != Form::Redis) && !catalog.commands_since(&Default::default()).is_empty() {
         eprintln!("The target format lacks search indexes: their definitions are omitted.");
     }

@@ -53,7 +53,7 @@ const STRINGS: &[Line] = &[
     (Exact, "LCS {str} {str} [|LEN|IDX|IDX MINMATCHLEN 2|IDX WITHMATCHLEN]"),
 ];
 
-const BITS: &[Line] = &[
+pub const BITS: &[Line] = &[
     (Exact, "SETBIT {bits} {bit} [0|1]"),
     (Exact, "GETBIT {bits} {bit}"),
     (Exact, "BITCOUNT {bits}"),
@@ -297,8 +297,31 @@ const EDGES: &[Line] = &[
     ),
 ];
 
+const PATH_HASHES: &[Line] = &[
+    (
+        Exact,
+        "PHSET [{tree}|{tree}|{hash}] {path} [|FNX|FXX] FIELDS \
+         [1 {member} {val}|2 {member} {long} m1 {int}|{small} f v]",
+    ),
+    (Exact, "PHMSET {tree} ({path} FIELDS 1 {member} {val})*"),
+    (Exact, "PHGET [{tree}|{hash}] {path} ({member})*"),
+    (Exact, "PHMGET {tree} ({path} FIELDS [1 {member}|2 m1 {member}|{int} m1])*"),
+    (UnorderedPairs, "PHGETALL {tree} {path}"),
+    (Exact, "PHDEL {tree} {path} [|({member})*|({member})*]"),
+    (Exact, "PHPATHDEL {tree} {path}/ [|WITHSUBPATHS]"),
+    (Exact, "PHPATHEXISTS {tree} {path}"),
+    (Exact, "PHPATHCOUNT {tree} [|PREFIX {path}]"),
+    (Exact, "PHPATHSCAN {tree} [0|0|1:|1:2f|1:61|{val}] [|PREFIX {path}] [|COUNT {index}]"),
+    (Shape, "PHSCAN {tree} {path} 0 MATCH m1 COUNT 1000"),
+    (
+        Exact,
+        "PHPREFIXES {tree} {path} [|LENGTHS] [|FIELDS 2 m1 {member}] [|COUNT {index}] \
+         [|MAXPATHLEN {index}] [|EXCLUDESELF]",
+    ),
+];
+
 const FAMILIES: &[&[Line]] =
-    &[STRINGS, BITS, LISTS, SETS, HASHES, ZSETS, GEO, HLLS, GENERIC, FIELD_TTLS, LEX, EDGES, STREAMS];
+    &[STRINGS, BITS, LISTS, SETS, HASHES, ZSETS, GEO, HLLS, GENERIC, FIELD_TTLS, LEX, EDGES, STREAMS, PATH_HASHES];
 
 /// Makes commands that both servers know.
 pub struct Generator {
@@ -412,6 +435,10 @@ impl Generator {
             "hll" => key("p", 4),
             "stream" => key("m", 4),
             "array" => key("a", 4),
+            "tree" => key("r", 3),
+            "path" => (0..n % 5).map(|place| b"/a\0"[(n >> (8 * place + 8)) as usize % 3]).collect(),
+            // Offsets around the boundaries of a bitmap's containers and blocks.
+            "farbit" => (self.pick(&[0, 65_400, 4_194_200]) + n % 300).to_string().into_bytes(),
             // Indexes that are close together: near zero, at slice boundaries, and near the maximum.
             "place" => (self.pick(&[0, 0, 0, 4080, 8_388_590, u64::MAX - 39]) + n % 40).to_string().into_bytes(),
             "component" => format!("{:.4}", (n % 200_001) as f64 / 10_000.0 - 10.0).into_bytes(),

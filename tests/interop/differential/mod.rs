@@ -6,6 +6,7 @@
 mod commands;
 mod divergence;
 mod lua;
+mod native_bitmaps;
 mod redis_8_10;
 mod scripts;
 mod sessions;
@@ -135,6 +136,12 @@ fn is_allowed(argv: &[Vec<u8>], got: &Reply, wanted: &Reply) -> bool {
         .any(|(word, is_meant, _)| argv[0].eq_ignore_ascii_case(word.as_bytes()) && is_meant(argv, got, wanted))
 }
 
+fn read_path_hash(conn: &mut Conn, key: &str) -> Reply {
+    let Reply::Array(Some(page)) = conn.ask(&["PHPATHSCAN", key, "0", "COUNT", "1000000"]) else { panic!("{key}") };
+    let read = |path: String| [conn.ask(&["PHGETALL", key, &path]).sorted(2), Reply::Simple(path)];
+    Reply::Array(Some(page[1].texts().into_iter().flat_map(read).collect()))
+}
+
 /// Reads every key of both servers in full.
 fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
     let mut keys = us.ask(&["KEYS", "*"]).texts();
@@ -153,6 +160,7 @@ fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
                 "hash" => conn.ask(&["HGETALL", key]).sorted(2),
                 "stream" => conn.ask(&["XRANGE", key, "-", "+"]),
                 "array" => redis_8_10::read_array(conn, key),
+                "pathhash" => read_path_hash(conn, key),
                 "vectorset" => redis_8_10::read_vectors(conn, key),
                 other => panic!("seed {seed}: {key} is a {other}"),
             };

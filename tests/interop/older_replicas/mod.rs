@@ -284,6 +284,8 @@ impl Peer {
                 format!("{} {pending:?}", ask("XRANGE $key - +").show())
             }
             "+array" => format!("{} {}", ask("ARGETRANGE $key 0 3").show(), ask("ARNEXT $key").show()),
+            "+bitmap" => ask("BITRANGEINTARRAY $key 0 -1").show(),
+            "+pathhash" => ask("PHPREFIXES $key /p WITHVALUES").show(),
             "+vectorset" => format!("{} {}", ask("VCARD $key").show(), ask("VGETATTR $key e").show()),
             _ => panic!("{key} has the type {type_}"),
         }

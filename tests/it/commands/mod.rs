@@ -11,6 +11,8 @@ mod hash;
 mod hyperloglog;
 mod json;
 mod list;
+mod native_bitmap;
+mod path_hash;
 mod persistence;
 mod proxy;
 mod pubsub;

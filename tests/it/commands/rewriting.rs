@@ -36,8 +36,10 @@ fn commands_of_redis_8_12_and_valkey_9_2_are_propagated_in_the_oldest_possible_f
         ZMOVE z y MIN -> ZREM z a; ZADD y 1.5 a
         BZMOVE z y MAX 0 -> ZREM z b; ZADD y 2 b
         SETBIT bits 1 1 -> SETBIT bits 1 1
-        BITCONVERT bits ->
-        BITROAROP OR bits bits -> BITOP OR bits bits
+        PHSET p /a FNX FIELDS 1 f v -> PHSET p /a FNX FIELDS 1 f v
+        PHSET p /a FNX FIELDS 1 f v ->
+        PHDEL p /a missing ->
+        PHPATHDEL p / WITHSUBPATHS -> PHPATHDEL p / WITHSUBPATHS
         MOVE y 1 REPLACE -> MOVE y 1
         ",
     );

@@ -631,3 +631,19 @@ fn the_pause_is_estimated_before_the_writers_must_stop() {
         assert!(before.contains(estimate), "{log}");
     }
 }
+
+#[test]
+fn bitmaps_and_path_hashes_are_copied_and_compared() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, &format!("{DEBUG}bitmap-default-roaring yes\n"));
+    start(&mut lab, 1..2, RUSSET, DEBUG);
+    let writes = (1..3000).flat_map(|n| [format!("SETBIT b {n}000 1"), format!("PHSET p /{n} FIELDS 1 f {n}")]);
+    let writes: Vec<String> = writes.collect();
+    run(&lab, 0, &writes.iter().map(String::as_str).collect::<Vec<_>>());
+    let copy = Running::start(&lab, "@0 @1");
+    run(&lab, 0, &["SETBIT new 5 1", "PHSET other /a FIELDS 1 f v"]);
+    // These changes on the target keep the number of bits and of paths, and lie beyond the first page.
+    run(&lab, 1, &["SETBIT b 2999000 0", "SETBIT b 2998999 1", "PHSET p /999 FIELDS 1 f changed"]);
+    assert!(copy.finish().contains("Repaired"));
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "TYPE new"]);
+}

@@ -17,6 +17,7 @@ mod inspect;
 mod kms_relay;
 mod local;
 mod migrate;
+mod newest_types;
 mod pinned;
 mod pod;
 mod relay;

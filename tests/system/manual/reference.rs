@@ -126,6 +126,7 @@ fn no_effect_lines(options: &str) -> Vec<String> {
 fn group_heading(info: &CommandInfo) -> &'static str {
     match info.group {
         Group::Array => "Arrays",
+        Group::PathHash => "Path hashes",
         Group::Bitmap => "Bitmaps",
         Group::Cache => "Leases and rate limits",
         Group::Cluster => "Cluster",

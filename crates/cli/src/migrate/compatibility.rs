@@ -20,7 +20,7 @@ const LEGACY_CERTS: &str = "tls-cluster-allow-legacy-certs";
 pub(super) const BITMAP_DIRECTIVE: &str = "bitmap-default-roaring";
 
 /// Pairs of a type name, as TYPE reports it, and a command whose presence shows that a server can load the type.
-pub(super) const TYPES: [(&str, &str); 17] = [
+pub(super) const TYPES: [(&str, &str); 18] = [
     ("string", "get"),
     ("list", "llen"),
     ("set", "scard"),
@@ -29,6 +29,7 @@ pub(super) const TYPES: [(&str, &str); 17] = [
     ("stream", "xlen"),
     ("array", "arget"),
     ("bitmap", BITMAP_DIRECTIVE),
+    ("pathhash", "phget"),
     ("vectorset", "vcard"),
     ("ReJSON-RL", "json.get"),
     ("MBbloom--", "bf.scandump"),

@@ -117,7 +117,8 @@ async fn hash_contents(
         throttle.spend(replies.iter().map(value::size).sum()).await;
         let pages =
             readers.iter_mut().zip(replies).map(|((value, pages, _), reply)| (*value, pages.handle_reply(reply)));
-        let pages: Vec<_> = pages.collect();
+        let mut pages: Vec<_> = pages.collect();
+        value::add_path_fields(database, &mut pages).await?;
         let (field_expiry, horizon_ms) = match depth {
             Depth::Full { horizon_ms } | Depth::Tolerant { horizon_ms } => {
                 (value::field_expiry(database, &pages).await?, horizon_ms)
@@ -181,7 +182,9 @@ fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
             (value.bytes <= bytes_max.min(DOCUMENT_BYTES_MAX)).then_some(1)
         }
         (b"bitmap", Depth::Sample) => Some(value.length.min(SAMPLE_ELEMENTS)),
-        (b"bitmap", _) => Some(value.length.min(OFFSETS_MAX)),
+        (b"bitmap", _) => (value.length <= OFFSETS_MAX).then_some(value.length),
+        (b"pathhash", Depth::Sample) => (value.length <= SAMPLE_ELEMENTS).then_some(value.length),
+        (b"pathhash", _) => Some(value.length),
         _ if !value.has_pages() => None,
         (_, Depth::Full { .. } | Depth::Tolerant { .. }) => Some(value.length),
         (b"string", _) => Some(value.length.min(SAMPLE_BYTES)),
@@ -217,6 +220,14 @@ impl Digest {
             (b"bitmap", _) => {
                 for offset in page {
                     self.ordered.write_u64(offset.count());
+                }
+            }
+            (b"pathhash", _) => {
+                let (paths, fields) = page.split_at(page.len() / 2);
+                for (path, fields) in paths.iter().zip(fields) {
+                    for [field, value] in fields.elements().as_chunks().0 {
+                        add(hash((path.bytes(), field.bytes(), value.bytes())));
+                    }
                 }
             }
             (b"set", _) => {

@@ -76,7 +76,7 @@ pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Resu
         let per_element = if matches!(memory, Frame::Error(_)) { ELEMENT_BYTES } else { FRAMING_BYTES };
         let elements = match &value.kind[..] {
             b"bitmap" => value.length.min(PAGE_OFFSETS),
-            _ if value.has_pages() => value.length,
+            kind if value.has_pages() || kind == b"pathhash" => value.length,
             _ => 1,
         };
         value.usage = memory.count();
@@ -166,6 +166,25 @@ pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, 
     Ok(replies.map(|reply| reply.elements().iter().map(expiry).collect()).collect())
 }
 
+/// Appends the fields of each path to the pages of path hashes, which then have the paths followed by their fields.
+pub(super) async fn add_path_fields(database: &mut Database<'_>, pages: &mut [(&Value, Vec<Frame>)]) -> Result<()> {
+    let mut pages: Vec<_> =
+        pages.iter_mut().filter(|(value, page)| value.kind == "pathhash" && !page.is_empty()).collect();
+    if pages.is_empty() {
+        return Ok(());
+    }
+    for (value, paths) in &pages {
+        for path in paths {
+            database.push("PHGETALL", &value.key, &[path.bytes()]);
+        }
+    }
+    let mut replies = database.run().await?.into_iter();
+    for (_, page) in &mut pages {
+        page.extend(replies.by_ref().take(page.len()));
+    }
+    Ok(())
+}
+
 impl Value {
     /// The memory that the key takes on `target`, rather overestimated.
     pub(super) fn memory(&self, target: &Database<'_>) -> u64 {
@@ -222,6 +241,7 @@ impl<'a> Pages<'a> {
         match (&self.value.kind[..], self.value.bytes <= self.page_bytes) {
             (b"string", _) => database.push("GETRANGE", key, &[first, last]),
             (b"bitmap", _) => database.push("BITRANGEINTARRAY", key, &[&self.cursor, b"-1", b"BIT", b"LIMIT", count]),
+            (b"pathhash", _) => database.push("PHPATHSCAN", key, &[&self.cursor, b"COUNT", count]),
             (b"list", _) => database.push("LRANGE", key, &[first, last]),
             (b"zset", _) => database.push("ZRANGE", key, &[first, last, b"WITHSCORES"]),
             (b"stream", _) => database.push("XRANGE", key, &[&self.cursor, b"+", b"COUNT", count]),
@@ -278,6 +298,7 @@ fn length_command(kind: &[u8]) -> &'static str {
         b"stream" => "XLEN",
         b"array" => "ARCOUNT",
         b"bitmap" => "BITCOUNT",
+        b"pathhash" => "PHPATHCOUNT",
         b"vectorset" => "VCARD",
         b"MBbloom--" => "BF.CARD",
         b"trietype0" => "FT.SUGLEN",

@@ -28,6 +28,7 @@ bits! {
         SUBKEYSPACEITEM = 20, "I";
         SUBKEYSPACEEVENT = 21, "V";
         BITMAP = 22, "b";
+        PATHHASH = 23, "p";
     }
 }
 
@@ -45,7 +46,8 @@ impl Notify {
         .or(Notify::STREAM)
         .or(Notify::MODULE)
         .or(Notify::ARRAY)
-        .or(Notify::BITMAP);
+        .or(Notify::BITMAP)
+        .or(Notify::PATHHASH);
 
     /// The flags of a notify-keyspace-events string; None if a letter is unknown.
     pub(crate) fn parse(letters: &str) -> Option<Notify> {
@@ -66,7 +68,7 @@ impl Notify {
         if classes == Notify::ALL_CLASSES {
             text.push('A');
         }
-        let order = "g$lshzxetdabKEmnocSTIV";
+        let order = "g$lshzxetdbapKEmnocSTIV";
         for letter in order.chars() {
             let Some((flag, _)) = Notify::ALL.iter().find(|(_, name)| name.starts_with(letter)) else { continue };
             if self.has(*flag) && !(classes == Notify::ALL_CLASSES && Notify::ALL_CLASSES.has(*flag)) {

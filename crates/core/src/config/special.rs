@@ -311,7 +311,7 @@ impl Setting for Percentiles {
 }
 
 impl Setting for Notify {
-    const SHAPE: Shape = Shape::Words("letters from Ag$lshzxeKEtmdnocabSTIV");
+    const SHAPE: Shape = Shape::Words("letters from Ag$lshzxeKEtmdnocabpSTIV");
 
     fn read(&mut self, words: &[&[u8]], _: &Shape, _: Origin) -> Result<(), String> {
         let refusal = || "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned();

@@ -74,6 +74,7 @@ bits! {
         JSON = 27, "json";
         SEARCH = 28, "search";
         TIMESERIES = 29, "timeseries";
+        PATHHASH = 30, "pathhash";
     }
 }
 
@@ -98,6 +99,7 @@ pub enum Group {
     Stream,
     Bitmap,
     Array,
+    PathHash,
     /// Leases and rate limits, which Redis does not have.
     Cache,
     /// Commands that Redis provides through a module.
@@ -126,6 +128,7 @@ impl Group {
             Group::Stream => "stream",
             Group::Bitmap => "bitmap",
             Group::Array => "array",
+            Group::PathHash => "pathhash",
             Group::Cache => "cache",
             Group::Module => "module",
         }

@@ -52,6 +52,7 @@ numbered_enum! {
         TimeSeries = 14,
         Suggestions = 15,
         Bitmap = 16,
+        PathHash = 17,
     }
 }
 
@@ -91,6 +92,7 @@ impl Type {
             Type::TimeSeries => "TSDB-TYPE",
             Type::Suggestions => "trietype0",
             Type::Bitmap => "bitmap",
+            Type::PathHash => "pathhash",
         }
     }
 }

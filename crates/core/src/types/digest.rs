@@ -43,7 +43,7 @@ impl Digest {
 
 /// Mixes an entry's type, its value, and whether it has an expiry into `digest`.
 pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
-    digest.chain(&(entry.value_type() as u32).to_be_bytes());
+    digest.chain(&type_number(entry.value_type()).to_be_bytes());
     match entry.value_type() {
         Type::String => digest.chain(&string::bytes(entry)),
         Type::List => mix_list(digest, entry),
@@ -52,6 +52,7 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
         Type::Zset => mix_zset(digest, entry),
         Type::Stream => mix_stream(digest, entry),
         Type::Array => mix_array(digest, entry),
+        Type::Bitmap => mix_bitmap(digest, entry),
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo
@@ -61,7 +62,7 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
         | Type::Json
         | Type::TimeSeries
         | Type::Suggestions
-        | Type::Bitmap => mix_module(digest, entry),
+        | Type::PathHash => mix_module(digest, entry),
     }
     if entry.expire_at().is_some() {
         digest.add(b"!!expire!!");
@@ -164,6 +165,27 @@ fn mix_array(digest: &mut Digest, entry: EntryRef<'_>) {
         }
         digest.chain(&item.text());
     });
+}
+
+/// The number of a type in the server that introduced it.
+fn type_number(value_type: Type) -> u32 {
+    match value_type {
+        Type::PathHash => 7,
+        Type::Bitmap => 8,
+        other => other as u32,
+    }
+}
+
+/// Mixes in one hash of all parts of a bitmap, in their order.
+fn mix_bitmap(digest: &mut Digest, entry: EntryRef<'_>) {
+    let Some(bitmap) = module::value(entry) else { return };
+    let mut hasher = Sha1::new();
+    bitmap.digest(&mut |parts| {
+        for part in parts {
+            hasher.update(part);
+        }
+    });
+    digest.chain(&hasher.finalize());
 }
 
 fn mix_module(digest: &mut Digest, entry: EntryRef<'_>) {

@@ -21,6 +21,7 @@ mod lookup;
 pub mod module;
 mod name_index;
 pub mod native_bitmap;
+pub mod path_hash;
 pub mod set;
 mod set_expiry;
 pub mod sketch;

@@ -47,7 +47,8 @@ impl ModuleType {
             | Type::Hash
             | Type::Stream
             | Type::Array
-            | Type::Bitmap => None,
+            | Type::Bitmap
+            | Type::PathHash => None,
         }
     }
 

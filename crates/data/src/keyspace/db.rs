@@ -458,8 +458,8 @@ impl Db<'_> {
         }
     }
 
-    /// Replaces the value of a key that `lookup_write` has found with its equivalent in another type. That is neither an
-    /// overwrite nor another access.
+    /// Replaces the value of a key that `lookup_write` has found with its equivalent in another type. That is neither
+    /// an overwrite nor another access.
     pub fn convert_value(&mut self, key: &[u8], type_: Type, value: NewValue<'_>) -> Option<EntryMut<'_>> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);

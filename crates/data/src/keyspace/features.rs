@@ -59,6 +59,11 @@ impl Keyspace {
         self.has_type(Type::Bitmap)
     }
 
+    /// Would a snapshot contain a path hash?
+    pub fn has_path_hashes(&self) -> bool {
+        self.has_type(Type::PathHash)
+    }
+
     fn has_type(&self, tracked: Type) -> bool {
         self.dbs_with_arrivals().any(|db| db.tracked_types().contains(tracked))
     }

@@ -8,7 +8,7 @@ use super::Db;
 use crate::storage::{EntryMut, EntryRef, Type};
 use crate::types::{LabelIndex, module, read_series};
 
-const TYPES: [Type; 3] = [Type::TimeSeries, Type::Suggestions, Type::Bitmap];
+const TYPES: [Type; 4] = [Type::TimeSeries, Type::Suggestions, Type::Bitmap, Type::PathHash];
 
 #[derive(Default)]
 pub(super) struct TrackedTypes {
@@ -21,7 +21,7 @@ impl TrackedTypes {
     /// Is a value of this type tracked here?
     #[inline]
     pub(crate) fn has(type_: Type) -> bool {
-        matches!(type_, Type::TimeSeries | Type::Suggestions | Type::Bitmap)
+        matches!(type_, Type::TimeSeries | Type::Suggestions | Type::Bitmap | Type::PathHash)
     }
 
     /// Is there a key of this tracked type?

@@ -35,6 +35,7 @@ pub struct SnapshotSize {
     /// May there be an array?
     pub has_arrays: bool,
     pub has_bitmaps: bool,
+    pub has_path_hashes: bool,
     /// The pinned databases, on which the slots of the keys depend.
     pub pinned: PinnedDatabases,
 }
@@ -187,6 +188,7 @@ impl Keyspace {
             has_stream_extras: self.has_stream_extras,
             has_arrays: self.has_arrays,
             has_bitmaps: self.has_bitmaps(),
+            has_path_hashes: self.has_path_hashes(),
             pinned: self.pinned,
         };
         for (index, state) in self.dbs.iter_mut().enumerate() {

@@ -84,9 +84,8 @@ fn acl_cat(cx: &mut ServerContext<'_>) -> CommandResult {
         [_, _, name] => {
             let unknown = || CommandError::err(format!("Unknown category '{}'", shown(name)));
             let category = catalog::category(name).ok_or_else(unknown)?;
-            let there = cx.server.acl.catalog.iter().zip(cx.server.commands.iter());
-            let listed = there.filter(|(_, (_, entry))| entry.is_listed()).map(|(known, _)| known);
-            let members = listed.filter(|(_, entry)| entry.categories.has(category));
+            let there = cx.server.acl.catalog.iter().zip(cx.server.commands.iter()).map(|(known, _)| known);
+            let members = there.filter(|(_, entry)| entry.categories.has(category));
             let names: Vec<&str> = members.map(|(_, entry)| entry.name.as_str()).collect();
             cx.reply.array(names.len());
             for name in &names {

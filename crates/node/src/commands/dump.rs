@@ -27,6 +27,7 @@ use crate::types::sketch::has_sized_cells;
 
 use super::array::ARRAYS;
 use super::bitmap::NATIVE_BITMAPS;
+use super::path_hash::PATH_HASHES;
 use super::sketch::MemoryLimit;
 use super::sketch::count_min::CELL_SIZES;
 use super::subkey_expiry::{FIELD_EXPIRY, MEMBER_EXPIRY};
@@ -211,6 +212,9 @@ fn feature_of_value(entry: EntryRef<'_>) -> Option<ValueFeature> {
     }
     if entry.value_type() == Type::Bitmap {
         return Some(ValueFeature { feature: Feature::Bitmaps, subject: NATIVE_BITMAPS });
+    }
+    if entry.value_type() == Type::PathHash {
+        return Some(ValueFeature { feature: Feature::PathHashes, subject: PATH_HASHES });
     }
     if entry.value_type() == Type::VectorSet {
         return Some(ValueFeature { feature: Feature::VectorSets, subject: VECTOR_SETS });

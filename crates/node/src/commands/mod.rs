@@ -20,6 +20,7 @@ mod help;
 mod hyperloglog;
 mod json;
 mod list;
+mod path_hash;
 mod proxy;
 mod pubsub;
 mod replication;
@@ -63,6 +64,7 @@ pub const FAMILIES: &[&[Command]] = &[
     json::scalar::COMMANDS,
     json::set::COMMANDS,
     list::COMMANDS,
+    path_hash::COMMANDS,
     proxy::COMMANDS,
     pubsub::COMMANDS,
     replication::COMMANDS,

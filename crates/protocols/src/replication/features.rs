@@ -97,6 +97,8 @@ pub enum Feature {
     Lmovem,
     /// Native bitmaps.
     Bitmaps,
+    /// Path hashes.
+    PathHashes,
     /// A payload of RESTORE with the RDB version 11.
     Payload11,
     /// A payload with the version 12.
@@ -111,9 +113,9 @@ pub enum Feature {
 
 impl Feature {
     /// The features that Russet's replicas announce with `REPLCONF capa` and their name.
-    pub const NAMED_CAPABILITIES: [Feature; 1] = [Feature::Bitmaps];
+    pub const NAMED_CAPABILITIES: [Feature; 2] = [Feature::Bitmaps, Feature::PathHashes];
 
-    const ALL: [Feature; 26] = [
+    const ALL: [Feature; 27] = [
         Feature::MemberExpiry,
         Feature::BlessedKeys,
         Feature::CountMinCellSize,
@@ -135,6 +137,7 @@ impl Feature {
         Feature::AggregateCount,
         Feature::Lmovem,
         Feature::Bitmaps,
+        Feature::PathHashes,
         Feature::Payload11,
         Feature::Payload12,
         Feature::Payload15,
@@ -166,6 +169,7 @@ impl Feature {
             Feature::AggregateCount => "aggregate-count",
             Feature::Lmovem => "lmovem",
             Feature::Bitmaps => "bitmaps",
+            Feature::PathHashes => "path-hashes",
             Feature::Payload11 => "payload-11",
             Feature::Payload12 => "payload-12",
             Feature::Payload15 => "payload-15",
@@ -197,6 +201,7 @@ impl Feature {
             Feature::Xidmprecord | Feature::Xnack | Feature::Arrays | Feature::AggregateCount => (Some((8, 8)), None),
             Feature::Lmovem | Feature::Payload15 => (Some((8, 10)), None),
             Feature::Bitmaps | Feature::Payload17 => (Some(REDIS_8_12), None),
+            Feature::PathHashes => (None, Some((9, 2))),
             Feature::ValkeyPayload => (None, Some((9, 0))),
         };
         Some(Since { redis, valkey })
@@ -255,6 +260,7 @@ impl Feature {
             b'h' if FIELD_EXPIRY.into_iter().any(is) => Some(Feature::FieldExpiry),
             b'l' if is("lmovem") => Some(Feature::Lmovem),
             b'm' if is("msetex") => Some(Feature::Msetex),
+            b'p' if has_prefix(b"ph") => Some(Feature::PathHashes),
             b's' if MEMBER_EXPIRY.into_iter().any(is) => Some(Feature::MemberExpiry),
             b't' if has_prefix(b"ts.") => Some(Feature::TimeSeriesOrSuggestions),
             b'x' if is("xdelex") || is("xackdel") => Some(Feature::Xdelex),

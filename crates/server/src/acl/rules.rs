@@ -252,8 +252,7 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
             let dbs: Result<BTreeSet<i64>, Why> = list.split(|&byte| byte == b',').map(database).collect();
             selector.set_dbs(Some(dbs?));
         }
-        [b'+' | b'-', name @ ..]
-            if is_unknown_time_series(catalog, name) || name.eq_ignore_ascii_case(b"@pathhash") => {}
+        [b'+' | b'-', name @ ..] if is_unknown_time_series(catalog, name) => {}
         [b'+', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Allow)?,
         [b'-', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Deny)?,
         [b'+', name @ ..] => allow_command(selector, catalog, name)?,

@@ -315,8 +315,12 @@ fn warn_of_dialect_limits(server: &Server, size: &SnapshotSize) {
     }
     if config.rdb_dialect != RdbDialect::Redis && size.has_bitmaps {
         log::warning(
-            "The file has native bitmaps, so only Russet and Redis 8.12 can load it; `russet convert` writes them as strings.",
+            "The file has native bitmaps, so only Russet and Redis 8.12 can load it; `russet convert` writes them as \
+             strings.",
         );
+    }
+    if config.rdb_dialect == RdbDialect::Redis70 && size.has_path_hashes {
+        log::warning("The file has path hashes, so Redis cannot load it; Valkey 9.2 can with rdb-dialect valkey.");
     }
     if config.rdb_dialect != RdbDialect::Redis && !server.keyspace.indexes.all().is_empty() {
         log::warning(

@@ -90,8 +90,9 @@ use crate::tracking::Tracking;
 
 /// The version of Redis whose replies, files and protocol this server follows.
 pub const REDIS_VERSION: &str = "8.12.0";
-/// The version that is recorded in files of Valkey's format: the first Valkey version that supports all types in them.
-pub const VALKEY_VERSION: &str = "9.0.0";
+/// The first Valkey version that has all of Valkey's types that this server has. Files of Valkey's format record it,
+/// and a Valkey master chooses the format of a replica's snapshot by it.
+pub const VALKEY_VERSION: &str = "9.2.0";
 
 /// Facts about this process that are known from its start.
 #[derive(Clone, Debug, Default)]

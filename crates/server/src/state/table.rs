@@ -70,7 +70,7 @@ impl CommandEntry {
         &self.command.info
     }
 
-    /// Whether COMMAND and ACL CAT show the command.
+    /// Whether COMMAND shows the command.
     pub fn is_listed(&self) -> bool {
         !self.info().has(Properties::REPLAY_ONLY)
     }

@@ -42,7 +42,9 @@ fn version_17_loads_with_bitmaps_expiring_members_and_blessings() {
     run(
         &mut start("dump.rdb", &file, &[]),
         "
-        > STRLEN b
+        > TYPE b
+        bitmap
+        > BITOP OR copy b
         (int) 32894
         > BITCOUNT b
         (int) 8984
@@ -71,7 +73,7 @@ fn a_doubtful_file_stops_the_server() {
     let files: [&[u8]; 5] = [
         b"VALKEY081\0\x01k\x01v\xf2*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n",
         b"REDIS0017\xfe\0\xf3\0\0",
-        b"REDIS0017\x21\x01k\x80\x7f\0\0\0\x08\0\0\0\0\0\0\0\0",
+        b"REDIS0017\x21\x01k\x81\x7f\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\0",
         b"REDIS0018\0\x01k\x01v",
         &zstd_file()[..20],
     ];

@@ -21,6 +21,8 @@ cases! {
     sorted_sets: plain(), KEYS, steps("ZADD k# 1 a#; GEOADD g# 13 38 a; ZREM k# a#; DEL g#");
     streams: plain(), KEYS, steps("XADD k# * f v; XGROUP CREATE k# g# 0; XREADGROUP GROUP g# c# STREAMS k# >; DEL k#");
     arrays: plain(), KEYS, steps("ARSET k# 1000 a; DEL k#");
+    native_bitmaps: plain(), KEYS, steps("CONFIG SET bitmap-default-roaring yes; SETBIT k# 9# 1; DEL k#");
+    path_hashes: plain(), KEYS, steps("PHSET k# /p# FIELDS 1 f# v; PHPATHDEL k# /p WITHSUBPATHS");
     json_documents: plain(), KEYS, steps(r#"JSON.SET k# $ {"f#":[1,2]}; JSON.GET k# $.f#; JSON.DEL k#"#);
     filters: plain(), KEYS, steps("BF.ADD b# a; CF.ADD c# a; DEL b# c#");
     sketches: plain(), KEYS, steps("CMS.INITBYDIM c# 8 2; TOPK.RESERVE k# 3; TDIGEST.CREATE t#; DEL c# k# t#");

@@ -251,7 +251,7 @@ pub(super) fn encode_payload(payload: &mut Vec<u8>, entry: EntryRef<'_>) {
         *payload = blessed;
         return;
     }
-    let kind = encode::kind_of(entry, Form::Redis);
+    let kind = encode::payload_kind_of(entry, Form::Redis);
     payload.clear();
     payload.push(kind);
     encode::value(payload, entry, kind, Compression::None);

@@ -210,9 +210,9 @@ impl ModuleValue for Bitmap {
     }
 
     fn digest(&self, visit: &mut dyn FnMut(&[&[u8]])) {
-        visit(&[&self.len_bytes.to_be_bytes()]);
+        visit(&[&self.len_bytes.to_le_bytes()]);
         for run in self.runs(0..self.len_bytes * 8) {
-            visit(&[&run.start.to_be_bytes(), &run.end.to_be_bytes()]);
+            visit(&[&run.start.to_le_bytes(), &run.end.to_le_bytes()]);
         }
     }
 

@@ -25,7 +25,7 @@ use crate::types::sketch::bloom::Bloom;
 use crate::types::sketch::cuckoo::Cuckoo;
 use crate::types::sketch::{self, Layered, Sketch};
 use crate::types::zset::ZsetRef;
-use crate::types::{array, has_sorted_template, module, stream, subkey};
+use crate::types::{array, has_sorted_template, module, path_hash, stream, subkey};
 
 /// The maximum number of elements per command.
 const ITEMS_MAX: usize = 64;
@@ -185,6 +185,7 @@ impl CommandSink {
         match entry.value_type() {
             Type::Stream => self.write_stream(key, entry)?,
             Type::Array => self.write_array(key, entry)?,
+            Type::PathHash => self.write_path_hash(key, entry)?,
             Type::Bloom => self.write_filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
             Type::Cuckoo => self.write_filter::<Cuckoo>(b"CF.LOADCHUNK", entry)?,
             Type::VectorSet
@@ -286,6 +287,33 @@ impl CommandSink {
         })?;
         let expiring = hash.iter().filter_map(|field| Some((field.name, field.expire_at?)));
         self.write_subkey_expiries(b"HPEXPIREAT", key, b"FIELDS", expiring)
+    }
+
+    fn write_path_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(paths) = path_hash::read(entry) else { return Ok(()) };
+        for (path, fields) in paths.iter() {
+            let mut written_count = 0;
+            let mut result = Ok(());
+            fields.for_each(|name, value| {
+                if result.is_err() {
+                    return;
+                }
+                if written_count % ITEMS_MAX == 0 {
+                    let field_count = ITEMS_MAX.min(fields.len() - written_count);
+                    self.begin_command(5 + 2 * field_count);
+                    for arg in [b"PHSET", key, path, b"FIELDS"] {
+                        self.arg(arg);
+                    }
+                    self.number(field_count as i64);
+                }
+                self.arg(name);
+                self.arg(value);
+                written_count += 1;
+                result = self.flush_if_full();
+            });
+            result?;
+        }
+        Ok(())
     }
 
     /// Writes `command key time keyword 1 name` for each hash field or set member in `expiring`.

@@ -7,14 +7,14 @@ use crate::storage::packed::{self, Item};
 use crate::storage::stream::Stream;
 use crate::storage::zset::{Change, ZsetBuilder};
 use crate::storage::{
-    Array, Dict, Encoding, ModuleValue, NewValue, NodeLimits, Object, OwnedEntry, Quicklist, Shared, SliceLimits, Type,
-    Value, listpack,
+    Array, Dict, Encoding, FieldSettings, ModuleValue, NewValue, NodeLimits, Object, OwnedEntry, Quicklist, Shared,
+    SliceLimits, Type, Value, listpack,
 };
 use crate::types::hash::{self, FieldTtl};
 use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{
-    Limits, TemplateRange, array, compress_list, entry_with_template, module, stream, string, subkey, zset,
+    Limits, TemplateRange, array, compress_list, entry_with_template, module, path_hash, stream, string, subkey, zset,
 };
 
 use super::reader::LONG_BYTES;
@@ -88,6 +88,11 @@ impl BuildLimits {
     /// The number of indexes per array slice, and the thresholds between sparse and dense slices.
     pub(crate) fn array(&self) -> (u32, SliceLimits) {
         self.array
+    }
+
+    /// How the fields of a path hash are stored.
+    pub(super) fn path_fields(&self) -> FieldSettings {
+        path_hash::settings(self.hash, self.seed)
     }
 
     /// The default idempotency settings of streams: the duration in seconds, and the records per producer.
@@ -180,7 +185,8 @@ impl<'l> Building<'l> {
             | Type::Json
             | Type::TimeSeries
             | Type::Suggestions
-            | Type::Bitmap => list::EMPTY,
+            | Type::Bitmap
+            | Type::PathHash => list::EMPTY,
         };
         let mut entry = head.entry(type_, value);
         if type_ == Type::Hash {

@@ -16,8 +16,8 @@ use crate::types::restore_template;
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
 use super::{
-    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, opcode, redis_8_12,
-    stream,
+    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, is_unknown_valkey_type, legacy, module,
+    opcode, redis_8_12, stream,
 };
 
 /// Whether a DUMP payload ends in a known RDB version and a valid checksum. The checksum is not verified if
@@ -38,10 +38,9 @@ pub fn payload(payload: &[u8], head: Head<'_>, limits: &BuildLimits) -> Result<O
     let mut reader = Reader::of_bytes(body);
     let is_blessed = reader.skip_prefix(&[opcode::BLESSED]);
     let Ok([kind]) = reader.array() else { return Err(reader.bad("no type")) };
-    // Valkey uses the later type bytes for other types.
     let version = payload.last_chunk::<10>().map_or(0, |footer| u16::from_le_bytes([footer[0], footer[1]]));
-    if version > VERSION_VALKEY && kind > code::HASH_2 {
-        return Err(reader.bad("a path hash or a newer type of Valkey"));
+    if is_unknown_valkey_type(kind, version.into()) || kind == code::PATH_HASH && version <= VERSION_VALKEY {
+        return Err(reader.bad(unknown(kind)));
     }
     let mut decoder = Decoder::new(*limits);
     let entry = decoder.value(&mut reader, kind, head)?;
@@ -155,6 +154,8 @@ impl Decoder {
                 self.set_of_pairs(reader, head, soonest)
             }
             code::BITMAP_ROARING => bitmap(reader, head).map(Some),
+            code::PATH_HASH => module::read_untagged_path_hash(reader, &self.limits)
+                .map(|paths| Some(build::module_entry(head, Type::PathHash, paths))),
             code::SET_INTSET => {
                 self.read_blob(reader)?;
                 intset::validate(&self.blob).map_err(|bad| reader.bad(bad.what))?;

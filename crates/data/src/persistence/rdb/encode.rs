@@ -148,7 +148,7 @@ pub fn dump_for_redis_7_0(entry: EntryRef<'_>) -> Vec<u8> {
 }
 
 pub(crate) fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
-    let kind = kind_of(entry, form);
+    let kind = payload_kind_of(entry, form);
     let mut out = vec![kind];
     value(&mut out, entry, kind, Compression::Lzf);
     with_footer(out, version_of(kind))
@@ -161,6 +161,11 @@ pub(super) fn with_footer(mut out: Vec<u8>, version: u16) -> Vec<u8> {
     out
 }
 
+/// Like `kind_of`, for a DUMP payload. A payload has its own version, so a path hash always gets Valkey's type.
+pub fn payload_kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
+    kind_of(entry, if entry.value_type() == Type::PathHash { Form::Valkey } else { form })
+}
+
 /// The type byte under which a value is written.
 pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
     match entry.value_type() {
@@ -170,6 +175,8 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::Stream => code::STREAM_3,
         Type::Array => code::ARRAY,
         Type::Bitmap => code::BITMAP_ROARING,
+        Type::PathHash if form == Form::Valkey => code::PATH_HASH,
+        Type::PathHash => code::MODULE_2,
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo
@@ -229,7 +236,8 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
         Type::Stream => writer.stream(entry, kind),
         Type::Array => writer.array(entry),
         Type::Bitmap if kind == code::STRING => module::write_bitmap_as_string(writer.out, entry, compression),
-        Type::Bitmap => module::write_untagged(writer.out, entry, compression),
+        Type::PathHash if kind == code::MODULE_2 => module::write(writer.out, entry, compression),
+        Type::Bitmap | Type::PathHash => module::write_untagged(writer.out, entry, compression),
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo

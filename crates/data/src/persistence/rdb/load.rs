@@ -16,7 +16,10 @@ use super::build::{BuildLimits, Head};
 use super::check::kind_name;
 use super::decode::Decoder;
 use super::reader::Reader;
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, indexes, opcode};
+use super::{
+    BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, indexes,
+    is_unknown_valkey_type, opcode,
+};
 
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
@@ -92,7 +95,7 @@ impl std::fmt::Display for LoadError {
             ),
             LoadError::ValkeyType { kind, key } => write!(
                 f,
-                "Key '{}' is a path hash or a newer type of Valkey (RDB type {kind}), which this server does not support",
+                "Key '{}' has a newer type of Valkey (RDB type {kind}), which this server does not support",
                 log::user_data(&key.escape_ascii().to_string())
             ),
             LoadError::Codec(codec) => {
@@ -621,14 +624,16 @@ impl<'a> RdbLoader<'a> {
         }
         self.doing = Doing::ReadValue;
         if kind == code::MODULE_2
-            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::find(*id).is_none())
+            && let Some(id) = self.reader.peek_wide_number().filter(|id| !super::module::is_known(*id))
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }
-        // In a file of Valkey 9.2, these type bytes denote Valkey's new types. Redis uses the same numbers for other
-        // types.
-        if kind > code::HASH_2 && self.is_valkey && self.report.version > u32::from(VERSION_VALKEY) {
+        if self.is_valkey && is_unknown_valkey_type(kind, self.report.version) {
             return Err(LoadError::ValkeyType { kind, key: self.key.clone() });
+        }
+        // Elsewhere, this byte stands for a hash of a release candidate of Redis.
+        if kind == code::PATH_HASH && self.report.version <= u32::from(VERSION_VALKEY) {
+            return Err(self.reader.bad("unsupported value type").into());
         }
         let mut policy = self.options.policy;
         if self.options.keeps_all_notes && access.frequency.is_some() {

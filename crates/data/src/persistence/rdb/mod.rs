@@ -41,7 +41,7 @@ pub(crate) const VERSION_MAX: u16 = 17;
 pub(crate) const VERSION_STREAM_5: u16 = 15;
 /// The version of Valkey 9.0 and 9.1.
 pub const VERSION_VALKEY: u16 = 80;
-/// The version of Valkey 9.2. It adds commands between the keys, and path hashes, which are refused.
+/// The version of Valkey 9.2. It adds commands between the keys, and path hashes.
 pub(crate) const VERSION_VALKEY_MAX: u16 = 81;
 
 /// Whether `head`, the start of a file, has the signature of an RDB file. Six bytes are enough to decide.
@@ -56,8 +56,16 @@ pub fn version_of(kind: u8) -> u16 {
         code::SET_LISTPACK | code::STREAM_3 => VERSION_SET_LISTPACK,
         code::STREAM_4 | code::STREAM_5 | code::ARRAY => VERSION_STREAM_5,
         code::SET_METADATA | code::BITMAP_ROARING => redis_8_12::VERSION_REDIS_8_12,
+        code::PATH_HASH => VERSION_VALKEY_MAX,
         _ => VERSION_OLDEST,
     }
+}
+
+/// Whether a type byte of this Valkey version stands for a type that Russet lacks. Valkey numbers its new types as
+/// Redis does its own. No release of Valkey uses the numbers of arrays and bitmaps, which Russet keeps in such a file.
+fn is_unknown_valkey_type(kind: u8, version: u32) -> bool {
+    let is_kept = version == u32::from(VERSION_VALKEY_MAX) && matches!(kind, code::ARRAY | code::BITMAP_ROARING);
+    version > u32::from(VERSION_VALKEY) && kind > code::PATH_HASH && !is_kept
 }
 
 /// Type bytes.
@@ -83,6 +91,8 @@ pub mod code {
     pub(crate) const SET_LISTPACK: u8 = 20;
     pub(crate) const STREAM_3: u8 = 21;
     pub const HASH_2: u8 = 22;
+    /// Only in Valkey's format.
+    pub(crate) const PATH_HASH: u8 = 23;
     pub(crate) const HASH_METADATA: u8 = 24;
     pub(crate) const HASH_LISTPACK_EX: u8 = 25;
     pub(crate) const STREAM_4: u8 = 26;

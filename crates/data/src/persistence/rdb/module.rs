@@ -4,7 +4,7 @@
 use crate::base::lzf;
 use crate::storage::{Chunks, EntryRef, Fidelity, FieldReader, FieldWriter, ModuleValue, PagedBytes, TOO_LARGE, Type};
 use crate::types::module::{self, ModuleType};
-use crate::types::{is_newer_series, native_bitmap};
+use crate::types::{is_newer_series, native_bitmap, path_hash};
 
 use super::build::BuildLimits;
 use super::encode::{Compression, Out, length, string};
@@ -56,6 +56,9 @@ pub(super) fn write_bitmap_as_string(out: &mut impl Out, entry: EntryRef<'_>, co
 
 /// The ID of the type, with the oldest encoding version that can hold the value.
 fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
+    if type_ == Type::PathHash {
+        return path_hash::rdb_id();
+    }
     ModuleType::of(type_).expect("a module type").rdb_id
         + u64::from(crate::types::sketch::has_sized_cells(value) || is_newer_series(value))
 }
@@ -63,7 +66,12 @@ fn rdb_id(type_: Type, value: &dyn ModuleValue) -> u64 {
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.
 pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
     let id = Reader::of_bytes(payload.strip_prefix(&[code::MODULE_2])?).peek_wide_number()?;
-    ModuleType::find(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
+    (!is_known(id)).then(|| (module::name_of(id), module::version_of(id)))
+}
+
+/// Can this server load the module type of this ID?
+pub(super) fn is_known(id: u64) -> bool {
+    ModuleType::find(id).is_some() || id == path_hash::rdb_id()
 }
 
 /// Reads a module value.
@@ -72,12 +80,27 @@ pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
 /// If its type is unknown or its bytes are malformed.
 pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Type, Box<dyn ModuleValue>), BadFormat> {
     let id = reader.number()?;
-    let (type_, module_type) =
-        ModuleType::find(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
-    let mut fields = TaggedReader { reader, bytes_left: limits.paged_bytes_max };
-    let value = (module_type.load)(&mut fields, module::version_of(id), limits.salt())
-        .and_then(|value| fields.expect(END).map(|()| value));
+    let mut fields = RdbFieldReader { reader, bytes_left: limits.paged_bytes_max, tags: Tags::Present };
+    let (type_, value) = match ModuleType::find(id) {
+        Some((type_, module_type)) => (type_, (module_type.load)(&mut fields, module::version_of(id), limits.salt())),
+        None if id == path_hash::rdb_id() => (Type::PathHash, load_path_hash(&mut fields, limits)),
+        None => return Err(reader.bad("a value of a module, which this server does not have")),
+    };
+    let value = value.and_then(|value| fields.expect(END).map(|()| value));
     Ok((type_, value.map_err(|what| reader.bad(what))?))
+}
+
+/// Reads a path hash in Valkey's format.
+pub(super) fn read_untagged_path_hash(
+    reader: &mut Reader<'_>,
+    limits: &BuildLimits,
+) -> Result<Box<dyn ModuleValue>, BadFormat> {
+    let mut fields = RdbFieldReader { reader, bytes_left: limits.paged_bytes_max, tags: Tags::Absent };
+    load_path_hash(&mut fields, limits).map_err(|what| reader.bad(what))
+}
+
+fn load_path_hash(fields: &mut dyn FieldReader, limits: &BuildLimits) -> Result<Box<dyn ModuleValue>, &'static str> {
+    Ok(Box::new(path_hash::load(fields, limits.path_fields())?))
 }
 
 /// Appends a module AUX record after its opcode.
@@ -269,20 +292,24 @@ fn write_compressed(out: &mut impl Out, bytes: PagedBytes) {
     });
 }
 
-struct TaggedReader<'a, 'r> {
+struct RdbFieldReader<'a, 'r> {
     reader: &'a mut Reader<'r>,
     /// The remaining memory budget for paged strings and reservations, in bytes.
     bytes_left: usize,
+    tags: Tags,
 }
 
-impl TaggedReader<'_, '_> {
+impl RdbFieldReader<'_, '_> {
     fn expect(&mut self, tag: u64) -> Result<(), &'static str> {
+        if self.tags == Tags::Absent {
+            return Ok(());
+        }
         let found = self.reader.number().map_err(|bad| bad.what)?;
         if found == tag { Ok(()) } else { Err(UNEXPECTED_FIELD) }
     }
 }
 
-impl FieldReader for TaggedReader<'_, '_> {
+impl FieldReader for RdbFieldReader<'_, '_> {
     fn number(&mut self) -> Result<u64, &'static str> {
         self.expect(NUMBER)?;
         self.reader.number().map_err(|bad| bad.what)

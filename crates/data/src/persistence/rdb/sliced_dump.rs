@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 16 * 1024;
 /// If the stack cannot be allocated.
 pub fn chunks(entry: Rc<OwnedEntry>) -> io::Result<impl Iterator<Item = Vec<u8>>> {
     let mut encoder = Coroutine::with_stack(DefaultStack::new(STACK_BYTES)?, move |yielder, ()| {
-        let kind = encode::kind_of(entry.read(), Form::Redis);
+        let kind = encode::payload_kind_of(entry.read(), Form::Redis);
         let mut out = Chunks { yielder, chunk: vec![kind], lzf: lzf::Compressor::default(), lzf_bytes: 0, checksum: 0 };
         encode::value(&mut out, entry.read(), kind, Compression::Lzf);
         let Chunks { mut chunk, checksum, .. } = out;

@@ -31,8 +31,8 @@ use crate::types::native_bitmap;
 use super::encode::{self, Compression, Form, Out};
 use super::redis_8_12::{FEATURES_FIELD, VERSION_REDIS_8_12};
 use super::{
-    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, code, functions,
-    indexes, opcode,
+    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, VERSION_VALKEY_MAX,
+    code, functions, indexes, opcode,
 };
 
 /// The buffer is flushed at this size. The sink yields the CPU only on a flush, so this limits uninterrupted work to a
@@ -115,6 +115,7 @@ impl RdbOptions {
             (Form::Redis, _) if self.size.has_stream_extras || self.size.has_arrays => {
                 format!("REDIS{VERSION_STREAM_5:04}")
             }
+            (Form::Valkey, _) if self.size.has_path_hashes => format!("VALKEY{VERSION_VALKEY_MAX:03}"),
             (_, false) => format!("REDIS{VERSION_SET_LISTPACK:04}"),
             (Form::Redis, true) => format!("REDIS{VERSION_FIELD_TTL:04}"),
             (Form::Valkey, true) => format!("VALKEY{VERSION_VALKEY:03}"),

@@ -116,6 +116,7 @@ pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Type::Stream => "stream",
         Type::Array => "sliced-array",
         Type::Bitmap => "bitmap-roaring",
+        Type::PathHash => "pathhash",
         Type::VectorSet
         | Type::Bloom
         | Type::Cuckoo

@@ -169,7 +169,7 @@ fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<Hash
     }
 }
 
-fn limits(cx: &DataContext<'_>) -> Limits {
+pub(super) fn limits(cx: &DataContext<'_>) -> Limits {
     Limits::new(cx.config.hash_max_listpack_entries, cx.config.hash_max_listpack_value)
 }
 

@@ -208,6 +208,9 @@ fn stored_features(keyspace: &Keyspace) -> FeatureSet {
     if keyspace.has_bitmaps() {
         features.insert(Feature::Bitmaps);
     }
+    if keyspace.has_path_hashes() {
+        features.insert(Feature::PathHashes);
+    }
     if search_extension(keyspace).is_some() {
         features.insert(Feature::SearchExtensions);
     }
