@@ -12,6 +12,7 @@ const NOT_AUDITED: &str = "
     _ft._aliasaddifnx _ft._aliasdelifx _ft._alterifnx _ft._createifnx _ft._restoreifnx _ft.aliasupdate _ft.dictadd
     _ft.dictdel _ft.read _ft.synupdate _ft.version _proxy|begin _proxy|end _proxy|for _proxy|hello _proxy|keyspace
     _proxy|load _proxy|resume _proxy|scan _ts.select acl|cat acl|dryrun acl|genpass acl|getrole acl|getuser acl|list
+    acl|digest config|info
     acl|roles acl|users acl|whoami asking auth backup|list backup|status bless|clear bless|scan bless|set cache.stats
     client|async-replication client|caching client|capa client|getname client|getredir client|id client|import-source
     client|info client|list client|no-evict client|no-touch client|reply client|setinfo client|setname client|tracking

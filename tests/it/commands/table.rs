@@ -184,7 +184,7 @@ fn rules_may_name_every_command_of_the_real_servers() {
     let catalog = permission::catalog(&CommandTable::new(FAMILIES));
     let mut seen = BTreeMap::new();
     for (_, entry) in catalog.iter() {
-        assert_eq!(seen.insert(&entry.name, ()), None, "{} is there, though server/absent.rs names it", entry.name);
+        assert_eq!(seen.insert(&entry.name, ()), None, "{} is listed twice", entry.name);
     }
     for (name, line) in facts() {
         let mut fields = line.split('\t').skip(1);

@@ -11,9 +11,13 @@ pub fn sha1_hex(bytes: &[u8]) -> String {
     String::from_utf8(digits).expect("hex digits are ASCII")
 }
 
+pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+    Sha256::digest(bytes).into()
+}
+
 /// The 64 hex digits of the SHA-256 of `bytes`.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    hex::encode(Sha256::digest(bytes))
+    hex::encode(sha256(bytes))
 }
 
 #[cfg(test)]

@@ -17,16 +17,16 @@ impl Flags {
     /// Only a configuration file or the command line may set the directive.
     pub const IMMUTABLE: Flags = Flags(1);
     /// CONFIG GET returns the directive only for its exact name, not for a glob pattern.
-    pub(crate) const HIDDEN: Flags = Flags(2);
+    pub const HIDDEN: Flags = Flags(2);
     /// CONFIG SET needs `enable-protected-configs`.
     pub const PROTECTED: Flags = Flags(4);
     /// The directive's value is never logged.
     pub const SENSITIVE: Flags = Flags(8);
     /// CONFIG SET rejects the directive while the dataset is loading.
-    pub(crate) const DENY_LOADING: Flags = Flags(16);
+    pub const DENY_LOADING: Flags = Flags(16);
     /// Setting the directive has an effect even if its value is unchanged, because it names a resource, such as a file,
     /// that may have changed.
-    pub(crate) const VOLATILE: Flags = Flags(32);
+    pub const VOLATILE: Flags = Flags(32);
     /// The directive has no effect. It is accepted so that other servers' configuration files load.
     pub const UNUSED: Flags = Flags(64);
     /// The directive enables a feature that Russet does not have. CONFIG SET rejects any value except the default. At

@@ -293,7 +293,6 @@ const SKIPPED: &[&[u8]] = &[
     b"bgsave-default-method",
     b"cluster-replica-priority",
     b"forkless-",
-    b"hotkeys-",
     b"json-legacy-rdb-depth-limit",
     b"maxmemory-scripts",
     b"off-cpu-tracking",

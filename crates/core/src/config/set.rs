@@ -9,10 +9,15 @@ use crate::base::shown::shown;
 /// Returns the name-value pairs of a CONFIG GET reply, without duplicates. An exact name also finds a hidden directive,
 /// and is echoed in the client's spelling. A glob pattern finds every visible name that it matches, including aliases.
 pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-    let mut add = |name: &[u8], directive: &Directive| {
+    find(patterns).into_iter().map(|(name, directive)| (name, directive.show(config))).collect()
+}
+
+/// The directives that these names or patterns select, each with the name under which it was found.
+pub fn find(patterns: &[&[u8]]) -> Vec<(Vec<u8>, &'static Directive)> {
+    let mut found: Vec<(Vec<u8>, &'static Directive)> = Vec::new();
+    let mut add = |name: &[u8], directive: &'static Directive| {
         if !found.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
-            found.push((name.to_vec(), directive.show(config)));
+            found.push((name.to_vec(), directive));
         }
     };
     for pattern in patterns {

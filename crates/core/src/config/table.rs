@@ -604,6 +604,12 @@ directives! {
         "latency-tracking" => latency_tracking: bool = true, MODIFIABLE;
         /// Sample requests to report the most accessed keys in INFO hotkeys.
         "hotkeys-tracking" => hotkeys_tracking: bool = true, MODIFIABLE;
+        /// Number of keys that HOTKEYS GET reports with their request rates, outside a session (0 disables).
+        "hotkeys-top-k" => hotkeys_top_k: i32 = 0, MODIFIABLE, int(0, 1000);
+        /// Least percentage of the requests that are sampled for hotkeys-top-k.
+        "hotkeys-sampling-percentage" => hotkeys_sampling_percentage: i32 = 1, MODIFIABLE, int(1, 100);
+        /// Length of the window over which hotkeys-top-k measures request rates.
+        "hotkeys-window-seconds" => hotkeys_window_seconds: i32 = 1, MODIFIABLE, int(1, 300);
         /// Percentiles of latency that INFO shows.
         "latency-tracking-info-percentiles" => latency_tracking_info_percentiles: Percentiles = Percentiles(vec![50.0, 99.0, 99.9]), MODIFIABLE;
         /// Milliseconds after which a stall is logged (0 disables).

@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::acl::{self, DEFAULT_USER, catalog, file, role_text};
 use crate::base::disk::Readers;
 use crate::base::number::format_f64;
+use crate::base::sha::sha256;
 use crate::base::shown::shown;
 use crate::base::{disk, log};
 use crate::resp::CommandError;
@@ -42,6 +43,7 @@ const ACL: Command = Command {
         ACL_CAT,
         acl_roles::DELROLE,
         ACL_DELUSER,
+        ACL_DIGEST,
         ACL_DRYRUN,
         ACL_GENPASS,
         acl_roles::GETROLE,
@@ -268,6 +270,7 @@ fn acl_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("CAT [<category>]", &["Lists the ACL categories, or the commands in the given category."]),
             ("DELROLE <role> [<role> ...]", &["Removes roles that no user has."]),
             ("DELUSER <username> [<username> ...]", &["Removes users and closes their connections."]),
+            ("DIGEST", &["Computes a hash of all users and roles, for comparing servers."]),
             (
                 "DRYRUN <username> <command> [<arg> ...]",
                 &["Checks whether the user is permitted to run the command, without running it."],
@@ -309,14 +312,39 @@ const ACL_LIST: Command = Command {
     handler: Handler::Server(acl_list),
 };
 fn acl_list(cx: &mut ServerContext<'_>) -> CommandResult {
-    let roles = cx.server.acl.roles();
-    cx.reply.array(roles.len() + cx.server.acl.users().len());
-    for role in roles {
-        cx.reply.bulk(&[b"role ".as_slice(), &role_text(role)].concat());
+    let lines = list_lines(cx);
+    cx.reply.array(lines.len());
+    for line in lines {
+        cx.reply.bulk(&line);
     }
-    for user in cx.server.acl.users() {
-        cx.reply.bulk(&[b"user ".as_slice(), &user.text()].concat());
+    Ok(Outcome::Done)
+}
+
+/// The line of each role and each user.
+fn list_lines(cx: &ServerContext<'_>) -> Vec<Vec<u8>> {
+    let roles = cx.server.acl.roles().into_iter().map(|role| [b"role ".as_slice(), &role_text(role)].concat());
+    let users = cx.server.acl.users().map(|user| [b"user ".as_slice(), &user.text()].concat());
+    roles.chain(users).collect()
+}
+
+const ACL_DIGEST: Command = Command {
+    info: CommandInfo {
+        name: "digest",
+        since: "9.2.0",
+        summary: "Computes a hash of all users and roles, for comparing servers.",
+        ..ACL_LIST.info
+    },
+    handler: Handler::Server(acl_digest),
+};
+/// The XOR of the SHA-256 of each line of ACL LIST.
+fn acl_digest(cx: &mut ServerContext<'_>) -> CommandResult {
+    let mut digest = [0; 32];
+    for line in list_lines(cx) {
+        for (byte, other) in digest.iter_mut().zip(sha256(&line)) {
+            *byte ^= other;
+        }
     }
+    cx.reply.bulk(hex::encode(digest).as_bytes());
     Ok(Outcome::Done)
 }
 

@@ -16,8 +16,7 @@ pub struct CatalogEntry {
     pub(crate) subcommands: Vec<u16>,
 }
 
-/// All commands, indexed by their number in the server's command table. Commands that this server does not implement
-/// may follow at the end.
+/// All commands, indexed by their number in the server's command table.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     entries: Vec<CatalogEntry>,

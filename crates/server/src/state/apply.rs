@@ -52,6 +52,9 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
     super::metrics::cache_stats::apply_config(&mut server.keyspace, config);
     server.metrics.hotkeys.look_again();
+    if config.hotkeys_top_k == 0 {
+        server.metrics.hotkeys.windows.reset();
+    }
     server.follow_memory_limits();
     server.update_write_restrictions();
 }

@@ -2,7 +2,6 @@
 //! the proxy's state machine, logic beyond bookkeeping is in `service`, `dispatch` and `commands`. Called by those
 //! modules and by `node`.
 
-mod absent;
 pub(crate) mod access_feed;
 pub mod apply;
 pub mod audit;

@@ -10,7 +10,6 @@ use crate::resp::CommandError;
 use crate::sentinel::HELLO_CHANNEL;
 use crate::spec::{Categories, Flags, KeyFlags, Properties};
 
-use super::absent::ABSENT;
 use super::client::describe::describe;
 use super::client::messages::write_error;
 use super::overload::Overload;
@@ -21,13 +20,10 @@ use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats, 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
 
-/// The names that ACL rules may use: all commands of the table under their original names, then the commands that this
-/// server does not implement.
+/// The names that ACL rules may use: all commands of the table under their original names.
 pub fn catalog(table: &CommandTable) -> crate::acl::Catalog {
-    let there = table.iter().map(|(_, entry)| (entry.full_name.clone(), entry.info().all_categories()));
-    let absent =
-        ABSENT.iter().flat_map(|(categories, names)| names.iter().map(|name| ((*name).to_owned(), *categories)));
-    crate::acl::Catalog::new(there.chain(absent))
+    let commands = table.iter().map(|(_, entry)| (entry.full_name.clone(), entry.info().all_categories()));
+    crate::acl::Catalog::new(commands)
 }
 
 /// Which channels a new user may use.

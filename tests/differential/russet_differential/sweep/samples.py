@@ -28,7 +28,7 @@ NOT_TRIED = {
     "its declaration does not describe its syntax": "vadd",
     "the references lack its module; transcripts cover it": "json.* ft.* bf.* cf.* cms.* topk.* tdigest.* ts.*",
     "the references predate it; transcripts cover it": "saddex sexpire* spexpire* sttl spttl spersist bless|* zmove* "
-    "bzmove bitrangeintarray ph* acl|*role*",
+    "bzmove bitrangeintarray ph* acl|*role* acl|digest config|info",
     "only Russet has it": "cache.* cl.throttle client|async-replication _proxy|* _ft.* _ts.*",
     "it takes seconds": "pfselftest",
     "it needs a state that other tests set up": "client|caching client|import-source object|freq latency|graph "

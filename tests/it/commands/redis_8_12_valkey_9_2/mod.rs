@@ -2,6 +2,7 @@
 
 mod bless;
 mod files;
+mod introspection;
 mod members;
 mod others;
 mod roles;

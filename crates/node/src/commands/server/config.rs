@@ -19,6 +19,8 @@ use crate::commands::help;
 use crate::keyspace::cache_stats;
 use crate::service::{reserves, sync_replication};
 
+use super::config_info::CONFIG_INFO;
+
 pub(super) const CONFIG: Command = Command {
     info: CommandInfo {
         name: "config",
@@ -30,7 +32,7 @@ pub(super) const CONFIG: Command = Command {
         flags: Flags::NONE,
         ..INFO
     },
-    handler: Handler::Container(&[CONFIG_GET, CONFIG_HELP, CONFIG_RESETSTAT, CONFIG_REWRITE, CONFIG_SET]),
+    handler: Handler::Container(&[CONFIG_GET, CONFIG_HELP, CONFIG_INFO, CONFIG_RESETSTAT, CONFIG_REWRITE, CONFIG_SET]),
 };
 
 const CONFIG_GET: Command = Command {
@@ -76,6 +78,7 @@ fn config_help(cx: &mut ServerContext<'_>) -> CommandResult {
         "CONFIG",
         &[
             ("GET <pattern> [<pattern> ...]", &["Reports the directives that match the patterns, with their values."]),
+            ("INFO <pattern> [<pattern> ...]", &["Describes the type, flags and valid values of directives."]),
             ("SET <directive> <value> [<directive> <value> ...]", &["Changes one or more directives atomically."]),
             ("RESETSTAT", &["Resets the statistics counters that INFO reports."]),
             ("REWRITE", &["Writes the running configuration to the configuration file."]),

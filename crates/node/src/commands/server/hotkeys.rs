@@ -1,4 +1,4 @@
-//! HOTKEYS: sessions that measure which keys use the most CPU time and network bytes.
+//! HOTKEYS: sessions that measure which keys use the most CPU time and network bytes, and Valkey's request rates.
 
 use crate::acl::User;
 use crate::base::number::parse_i64;
@@ -7,7 +7,7 @@ use crate::commands::help;
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::Args;
-use crate::state::metrics::hotkeys::{self, Session, SessionOptions};
+use crate::state::metrics::hotkeys::{self, HotKey, Session, SessionOptions};
 use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
 
 pub(super) const HOTKEYS: Command = Command {
@@ -30,7 +30,7 @@ const HOTKEYS_GET: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "O(K), K the number of keys reported",
-        summary: "Returns the results of the latest hot key tracking session.",
+        summary: "Returns the results of the latest hot key tracking session, or else the current hot keys.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         ..INFO
@@ -219,6 +219,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("hotkey tracking session in progress, stop tracking first"));
     }
     cx.server.metrics.hotkeys.session = None;
+    cx.server.metrics.hotkeys.windows.reset();
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -246,7 +247,7 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now.mono;
     let cpu = hotkeys::cpu_ms(&mut *cx.server.host);
     let Some(session) = cx.server.metrics.hotkeys.session.as_deref() else {
-        cx.reply.null();
+        reply_rates(cx);
         return Ok(Outcome::Done);
     };
     let options = &session.options;
@@ -310,11 +311,38 @@ fn get(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-fn reply_keys(reply: &mut Reply<'_>, session: &Session, measure: usize, restricted_user: Option<&User>) {
-    let mut top = session.keys.top(measure, session.options.count);
-    if let Some(user) = restricted_user {
-        top.retain(|hot| user.may_see_key(hot.db.0.into(), &hot.key, hot.is_truncated()));
+/// Replies as Valkey does. Redis replies null without a session, so that is the reply unless the detection is enabled.
+fn reply_rates(cx: &mut ServerContext<'_>) {
+    let user = cx.restricted_user().cloned();
+    let Server { config, keyspace, metrics, .. } = &mut *cx.server;
+    if config.hotkeys_top_k == 0 {
+        cx.reply.null();
+        return;
     }
+    let window = metrics.hotkeys.windows.completed(config, keyspace, cx.now.mono);
+    let top = visible(window.top(0, config.hotkeys_top_k as usize), user.as_ref());
+    cx.reply.array(top.len());
+    for hot in top {
+        cx.reply.map(3);
+        cx.reply.bulk(b"key");
+        cx.reply.bulk(&hot.key);
+        cx.reply.bulk(b"db");
+        cx.reply.int(hot.db.0.into());
+        cx.reply.bulk(b"qps");
+        cx.reply.int(hot.weights[0].div_ceil(config.hotkeys_window_seconds as u64) as i64);
+    }
+}
+
+/// Removes the keys whose names the user may not see.
+fn visible<'a>(mut keys: Vec<&'a HotKey>, restricted_user: Option<&User>) -> Vec<&'a HotKey> {
+    if let Some(user) = restricted_user {
+        keys.retain(|hot| user.may_see_key(hot.db.0.into(), &hot.key, hot.is_truncated()));
+    }
+    keys
+}
+
+fn reply_keys(reply: &mut Reply<'_>, session: &Session, measure: usize, restricted_user: Option<&User>) {
+    let top = visible(session.keys.top(measure, session.options.count), restricted_user);
     reply.array(top.len() * 2);
     for key in top {
         reply.bulk(&key.key);

@@ -3,6 +3,7 @@
 mod backup;
 mod command;
 pub(super) mod config;
+mod config_info;
 mod debug;
 mod hotkeys;
 mod latency;

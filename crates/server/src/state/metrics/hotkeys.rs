@@ -1,6 +1,7 @@
-//! Hot key detection for `INFO hotkeys`, which is always on and samples requests, and for HOTKEYS sessions.
+//! Hot key detection for `INFO hotkeys`, which is always on and samples requests, for HOTKEYS sessions, and for
+//! `hotkey_windows`.
 //!
-//! Both count keys in a [`Sketch`] of bounded size, which retains every key with a significant share of the load.
+//! All count keys in a [`Sketch`] of bounded size, which retains every key with a significant share of the load.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use crate::keyspace::{DbIndex, Keyspace};
 use crate::state::metrics::Metrics;
 use crate::storage::alloc;
 
+use super::hotkey_windows::Windows;
 use super::slot_stats;
 use crate::state::{CommandId, Server};
 
@@ -101,6 +103,10 @@ impl Sketch {
         }
         merged.extend(others.map(|(_, later)| Weighted::of(later)));
         merged
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// The sum of one metric over all keys, including dropped keys.
@@ -235,6 +241,7 @@ pub struct HotKeys {
     /// When the first of the two periods began.
     shown_since: MonoTime,
     pub session: Option<Box<Session>>,
+    pub windows: Windows,
 }
 
 impl HotKeys {
@@ -247,6 +254,7 @@ impl HotKeys {
             period_began: MonoTime(0),
             shown_since: MonoTime(0),
             session: None,
+            windows: Windows::default(),
         }
     }
 
@@ -266,7 +274,7 @@ impl HotKeys {
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
         let session_bytes = self.session.as_ref().map_or(0, |session| session.keys.memory_bytes);
-        self.periods[0].memory_bytes + self.periods[1].memory_bytes + session_bytes
+        self.periods[0].memory_bytes + self.periods[1].memory_bytes + session_bytes + self.windows.memory_bytes()
     }
 
     fn rotate_periods(&mut self, now: MonoTime) {
@@ -284,16 +292,24 @@ impl HotKeys {
 
 /// Chooses the next request to sample. Returns whether a session is active.
 pub(crate) fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
-    let is_tracking = config.hotkeys_tracking;
+    let is_tracking = config.hotkeys_tracking || config.hotkeys_top_k > 0;
     let hotkeys = &mut metrics.hotkeys;
     let is_in_session = hotkeys.session.as_ref().is_some_and(|session| session.end(now).is_none());
     hotkeys.left = match (is_in_session, is_tracking) {
         (true, _) => 1,
         // Randomize the interval, because a fixed one would always sample the same part of a periodic load.
-        (false, true) => 1 + hotkeys.rng.below(2 * SAMPLE_RATIO - 1),
+        (false, true) => 1 + hotkeys.rng.below(2 * sample_ratio(config) - 1),
         (false, false) => u64::MAX,
     };
     is_in_session
+}
+
+/// Outside a session, one in this many requests is sampled on average.
+fn sample_ratio(config: &Config) -> u64 {
+    if config.hotkeys_top_k == 0 {
+        return SAMPLE_RATIO;
+    }
+    SAMPLE_RATIO.min(100 / config.hotkeys_sampling_percentage as u64)
 }
 
 /// Records a sampled request: it took `us` microseconds, and its reply has `reply_bytes`.
@@ -309,7 +325,7 @@ pub(crate) fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8
     }
     let hotkeys = &mut server.metrics.hotkeys;
     // During a session every request is sampled, so its weight is one.
-    let weight = if is_in_session { 1 } else { SAMPLE_RATIO };
+    let weight = if is_in_session { 1 } else { sample_ratio(&server.config) };
     let positions = server.commands.entry(id).info().find_keys(argv).unwrap_or_default();
     let bytes = slot_stats::request_bytes(argv) as u64 + reply_bytes;
     let hasher = server.keyspace.hash_seed();
@@ -320,6 +336,12 @@ pub(crate) fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8
             && !keys.is_empty()
         {
             session.note(server.keyspace.pinned_databases(), &keys, [us, bytes]);
+        }
+    }
+    if server.config.hotkeys_top_k > 0 && !server.commands.entry(id).full_name.starts_with("object|") {
+        let window = hotkeys.windows.current(&server.config, &server.keyspace, now);
+        for (hash, db, key) in keys.clone() {
+            window.add(hash, db, key, [weight, 0]);
         }
     }
     if is_tracking {

@@ -5,6 +5,7 @@ pub mod cache_stats;
 pub(crate) mod commandlog;
 pub mod field_text;
 pub mod history;
+pub mod hotkey_windows;
 pub mod hotkeys;
 pub mod info;
 mod latency;

@@ -50,7 +50,7 @@ const TABLE: &[(Route, &str)] = &[
     (Route::Local, "client|async-replication client|capa client|getname client|getredir client|id client|info"),
     (Route::Local, "client|no-evict client|no-touch client|reply client|setinfo client|setname client|trackinginfo"),
     (Route::Local, "acl|cat acl|dryrun acl|genpass acl|getuser acl|list acl|users acl|whoami config|get module|list"),
-    (Route::Local, "acl|getrole acl|roles"),
+    (Route::Local, "acl|digest acl|getrole acl|roles config|info"),
     // These commands concern this process. Only the keyspace section of INFO covers the cluster.
     (Route::Local, "info lastsave slowlog commandlog latency acl|log client|list client|kill"),
     (Route::Local, "memory|doctor memory|malloc-stats memory|purge memory|stats"),
