@@ -10,6 +10,12 @@ macro_rules! bits {
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $name(pub $int);
 
+        const _: () = {
+            let bits: $int = 0 $(| 1 << $bit)* $($(| 1 << $unnamed_bit)*)?;
+            let count = [$($bit,)* $($($unnamed_bit,)*)?].len();
+            assert!(bits.count_ones() as usize == count, "two flags share a bit");
+        };
+
         impl $name {
             $(pub const $flag: $name = $name(1 << $bit);)*
             $($($(#[$unnamed_doc])* pub const $unnamed: $name = $name(1 << $unnamed_bit);)*)?

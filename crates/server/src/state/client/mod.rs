@@ -144,7 +144,7 @@ bits! {
         /// The client's name is `CONSOLE_CLIENT_NAME`. Its reads are not hits, misses, accesses or load on hot keys.
         CONSOLE = 56;
         /// `DEBUG MARK-INTERNAL-CLIENT`: the client may send the commands with `Properties::REPLAY_ONLY`.
-        REPLAYS = 58;
+        REPLAYS = 57;
     }
 }
 
