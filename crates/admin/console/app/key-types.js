@@ -10,6 +10,8 @@ export const TYPE_NAMES = new Map([
   ["zset", "Sorted set"],
   ["stream", "Stream"],
   ["array", "Array"],
+  ["bitmap", "Bitmap"],
+  ["pathhash", "Path hash"],
   ["vectorset", "Vector set"],
   [JSON_TYPE, "JSON"],
   ["MBbloom--", "Bloom filter"],

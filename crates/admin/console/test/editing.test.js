@@ -399,6 +399,25 @@ test("Remove and Delete spare what has replaced the data that is shown", async (
   assert.equal(await cli("GET locks"), "text");
 });
 
+test("a native bitmap and a path hash are shown in pages", async () => {
+  await cli("CONFIG SET bitmap-default-roaring yes");
+  await cli("EVAL", "for i = 1, 101 do redis.call('SETBIT', KEYS[1], i * 1001, 1) end", "1", "bits");
+  await cli("EVAL", "for i = 10, 30 do redis.call('PHSET', KEYS[1], '/' .. i, 'FIELDS', 1, 'f', i) end", "1", "tree");
+  await cli("CONFIG SET bitmap-default-roaring no");
+  for (const [key, first, last] of [
+    ["bits", "1001", "101101"],
+    ["tree", "/10 f=10", "/30 f=30"],
+  ]) {
+    const cells = async () => (await page.locator(`${row(0)} code`).allInnerTexts()).join(" ");
+    await visitKey(key);
+    await see("Page 1");
+    assert.equal(await cells(), first);
+    await press("Next");
+    await see("Page 2");
+    assert.equal(await cells(), last);
+  }
+});
+
 test("names that differ only in blank characters look different", async () => {
   for (const name of ["cfg", "cfg ", "cfg\u00a0a", "cfg a", "cfg\ufe0f"]) await cli("SET", name, "v");
   await page.goto(`${server.url}/#/keys`);

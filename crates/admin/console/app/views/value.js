@@ -50,6 +50,8 @@ const OUTCOMES = {
 };
 const NAME_LENGTH_MAX = 2000;
 const ROWS_MAX = 100;
+/** Each path of a path hash takes a request of its own. */
+const PATHS_MAX = 20;
 const PAGE_BYTES = 256 * 1024;
 /** Longer strings are paged and read-only. */
 const STRING_BYTES = 64 * 1024;
@@ -66,6 +68,12 @@ const longCode = (name) => code(name, (shown) => truncate(shown, NAME_LENGTH_MAX
 
 /** @param {Reply} reply */
 const singles = (reply) => list(reply).map((item) => [text(item)]);
+
+/** @param {Reply} reply Fields and their values. */
+const joinPairs = (reply) =>
+  pairs(reply)
+    .map((pair) => pair.join("="))
+    .join("  ");
 
 /** @param {string} command @param {(reply: Reply) => Bytes[][]} toRows @param {string[]} options @returns {Reader["read"]} */
 const byIndex =
@@ -126,12 +134,7 @@ const READERS = {
       const entries = list(await run("XREVRANGE", cursor, "-", "COUNT", count + 1)).map(list);
       return page(
         count,
-        entries.map(([id, values]) => [
-          text(id),
-          pairs(values)
-            .map((pair) => pair.join("="))
-            .join("  "),
-        ]),
+        entries.map(([id, values]) => [text(id), joinPairs(values)]),
       );
     },
   },
@@ -141,6 +144,27 @@ const READERS = {
     start: "0",
     read: async (run, cursor, count) =>
       page(count, pairs(list(await run("ARSCAN", cursor, LAST_ARRAY_INDEX, "LIMIT", count + 1)).flat())),
+  },
+  bitmap: {
+    length: "BITCOUNT",
+    columns: ["Offset of a set bit"],
+    start: "0",
+    read: async (run, cursor, count) =>
+      page(count, singles(await run("BITRANGEINTARRAY", cursor, -1, "BIT", "LIMIT", count + 1))),
+  },
+  pathhash: {
+    length: "PHPATHCOUNT",
+    columns: ["Path", "Fields"],
+    start: "0",
+    read: async (run, cursor, count) => {
+      const { rows, next } = await byScan("PHPATHSCAN", singles)(run, cursor, Math.min(count, PATHS_MAX));
+      /** @param {Bytes} path */
+      const readRow = async (path) => {
+        const [fieldCursor, fields] = list(await run("PHSCAN", path, 0, "COUNT", ROWS_MAX));
+        return [path, joinPairs(fields) + (fieldCursor === "0" ? "" : "  (more fields are not shown)")];
+      };
+      return { next, rows: await Promise.all(rows.map(([path]) => readRow(path))) };
+    },
   },
   vectorset: {
     length: "VCARD",
