@@ -1,5 +1,7 @@
 //! Path hashes, as clients see them.
 
+use russet_core::base::disk::MemoryDisk;
+
 use crate::runner::{TestNode, check, check3, encode, run};
 
 const TREE: &str = r#"
@@ -126,6 +128,25 @@ fn the_payload_is_that_of_valkey() {
     node.ask("PHSET k /a FIELDS 1 f v");
     node.send("a", b"DUMP k\r\n");
     assert_eq!(node.take_bulk("a"), b"\x17\x01\x02/a\x01\x01f\x01v\x51\0\x7b\x0b\x71\xc6\xa1\xeb\xef\x32");
+}
+
+#[test]
+fn a_rewrite_does_not_repeat_a_long_path_for_every_few_fields() {
+    let config = [("appendonly", "yes"), ("aof-use-rdb-preamble", "no")];
+    let mut node = TestNode::start_on(MemoryDisk::default(), &config);
+    let path = "p".repeat(100_000);
+    let fields: String = (0..1000).map(|number| format!(" {number} v")).collect();
+    node.send(
+        "a",
+        &encode(&format!("PHSET k {path} FIELDS 1000{fields}").split(' ').map(Vec::from).collect::<Vec<_>>()),
+    );
+    assert_eq!(node.read("a").as_deref(), Some("OK"));
+    node.ask("BGREWRITEAOF");
+    while node.ask("INFO persistence").contains("aof_rewrite_in_progress:1") {
+        node.advance_ms(100);
+    }
+    let commands = node.commands_of("appendonlydir/appendonly.aof.2.base.aof");
+    assert_eq!(commands.iter().filter(|command| command.starts_with("PHSET")).count(), 1);
 }
 
 #[test]

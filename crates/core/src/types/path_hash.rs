@@ -3,7 +3,7 @@
 //! Valkey's RDB type 23 has another meaning in Redis's format. There, these fields are stored as a module value.
 
 use crate::base::HashSeed;
-use crate::storage::{EntryRef, FieldReader, FieldSettings, PathHash, Type};
+use crate::storage::{EntryRef, FieldReader, FieldSettings, PathFields, PathHash, Type};
 
 use super::Limits;
 use super::module;
@@ -43,12 +43,14 @@ pub fn load(input: &mut dyn FieldReader, settings: FieldSettings) -> Result<Path
         if field_count == 0 {
             return Err("a path without fields");
         }
+        let mut fields = PathFields::new();
         for _ in 0..field_count {
             let pair = [input.string(&mut name)?, input.string(&mut value)?];
-            if paths.set(path, &pair, settings) == 0 {
+            if fields.set(&pair, settings) == 0 {
                 return Err("duplicate field of a path");
             }
         }
+        paths.insert(path, fields);
     }
     if paths.is_empty() { Err("a path hash without paths") } else { Ok(paths) }
 }

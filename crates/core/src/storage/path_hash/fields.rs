@@ -34,7 +34,7 @@ struct Table {
 }
 
 impl PathFields {
-    pub(super) fn new() -> PathFields {
+    pub(crate) fn new() -> PathFields {
         PathFields(Form::Packed(packed::EMPTY.to_vec().into()))
     }
 
@@ -85,7 +85,7 @@ impl PathFields {
     }
 
     /// Sets fields from alternating names and values. Returns the number of new fields.
-    pub(super) fn set(&mut self, pairs: &[&[u8]], settings: FieldSettings) -> usize {
+    pub(crate) fn set(&mut self, pairs: &[&[u8]], settings: FieldSettings) -> usize {
         let count_before = self.len();
         let mut pairs = pairs.as_chunks().0;
         if let Form::Packed(stored) = &mut self.0 {

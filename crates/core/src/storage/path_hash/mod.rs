@@ -90,12 +90,17 @@ impl PathHash {
             self.content_bytes += fields.memory_bytes();
             return created;
         }
-        let path = CheapBytes::from(path.to_vec());
         let mut fields = PathFields::new();
         let created = fields.set(pairs, settings);
+        self.insert(path, fields);
+        created
+    }
+
+    /// Adds a path that does not exist yet, with at least one field.
+    pub(crate) fn insert(&mut self, path: &[u8], fields: PathFields) {
+        let path = CheapBytes::from(path.to_vec());
         self.content_bytes += path.memory_bytes() + fields.memory_bytes();
         self.paths.insert(path, fields);
-        created
     }
 
     /// Removes fields, and with the last one their path. Returns the number of removed fields.

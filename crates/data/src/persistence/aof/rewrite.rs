@@ -292,14 +292,16 @@ impl CommandSink {
     fn write_path_hash(&mut self, key: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
         let Some(paths) = path_hash::read(entry) else { return Ok(()) };
         for (path, fields) in paths.iter() {
+            // Each command repeats the path, so a long one gets more fields.
+            let batch_count = ITEMS_MAX.max(path.len() / ITEMS_MAX);
             let mut written_count = 0;
             let mut result = Ok(());
             fields.for_each(|name, value| {
                 if result.is_err() {
                     return;
                 }
-                if written_count % ITEMS_MAX == 0 {
-                    let field_count = ITEMS_MAX.min(fields.len() - written_count);
+                if written_count % batch_count == 0 {
+                    let field_count = batch_count.min(fields.len() - written_count);
                     self.begin_command(5 + 2 * field_count);
                     for arg in [b"PHSET", key, path, b"FIELDS"] {
                         self.arg(arg);
