@@ -1,5 +1,7 @@
 //! Native bitmaps, as clients see them. `bitmap.rs` covers the commands on strings.
 
+use std::path::Path;
+
 use russet_core::base::Rng;
 use russet_core::base::disk::MemoryDisk;
 
@@ -111,6 +113,20 @@ fn the_representation_is_propagated_and_never_derived_again() {
         let types = ["b", "d", "e", "s", "local"].map(|key| restarted.ask(&format!("TYPE {key}")));
         assert_eq!(types, ["bitmap", "bitmap", "bitmap", "string", "string"]);
     }
+}
+
+/// Russet 0.9.0 has loaded the bitmap of its base file as a string.
+#[test]
+fn a_replayed_string_write_applies_to_the_bytes_of_a_native_bitmap() {
+    let commands = ["SETBIT b 1 1", "BITCONVERT b", "COPY b kept", "PEXPIREAT b 99999999999999", "APPEND b xyz"];
+    let requests = commands.map(|line| encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>()));
+    let disk = MemoryDisk::default();
+    disk.put(Path::new(AOF), &requests.concat());
+    disk.put(Path::new("appendonlydir/appendonly.aof.manifest"), b"file appendonly.aof.1.incr.aof seq 1 type i\n");
+    let mut node = TestNode::start_on(disk, &[("appendonly", "yes")]);
+    assert_eq!(node.ask("GET b"), "@xyz");
+    assert_eq!(node.ask("PEXPIRETIME b"), "(int) 99999999999999");
+    assert!(node.ask("APPEND kept xyz").contains("WRONGTYPE"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
-use crate::spec::{CommandInfo, Flags};
+use crate::spec::{CommandInfo, Flags, Group};
 use crate::state::client::wake::{end_wait, offload, prepare, wait, write_timeout};
 use crate::state::client::{Block, messages, output, tracking};
 use crate::state::context::BigArg;
@@ -15,10 +15,15 @@ use crate::state::{
     ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
     ShutdownRequest, audit, permission, secrets,
 };
+use crate::storage::{Shared, Type};
+use crate::types::{native_bitmap, string};
 
 use super::statistics::{self, SlotCost, StatsContext};
 use super::unsynced::{Draft, Reveals, complete_reply};
 use super::{deliver, script, sliced, write_error};
+
+/// The longest string into which a native bitmap is expanded, unless `proto-max-bulk-len` is higher.
+const EXPANDED_BYTES_MAX: u64 = 512 << 20;
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -486,11 +491,31 @@ pub(crate) fn replay(
         }
         Handler::Container(_) => Err(CommandError::Arity(command.info.name.into())),
     };
+    let is_string_mismatch = command.info.group == Group::String && matches!(result, Err(CommandError::WrongType));
+    if is_string_mismatch && argv.get(1).is_some_and(|key| expand_bitmap(server, db, key)) {
+        return replay(server, index, id, argv, bigs);
+    }
     // Some servers write scripts to their files instead of the commands that the scripts called.
     if let Outcome::RunScript(request) = result? {
         script::run(server, index, request, None)?;
     }
     Ok(())
+}
+
+/// Turns a native bitmap into a string, and returns whether it has. Russet 0.9.0 loads such a key as a string, so its
+/// AOF and its replication stream can apply string commands to the key.
+#[cold]
+fn expand_bitmap(server: &mut Server, db: DbIndex, key: &[u8]) -> bool {
+    let bytes_max = server.config.proto_max_bulk_len.max(EXPANDED_BYTES_MAX);
+    let mut db = server.keyspace.db(db);
+    let Some(bitmap) = db.peek(key).and_then(native_bitmap::read) else { return false };
+    if bitmap.len_bytes() > bytes_max {
+        return false;
+    }
+    let mut bytes = Vec::with_capacity(bitmap.len_bytes() as usize);
+    bitmap.for_each_chunk(&mut |chunk| bytes.extend_from_slice(chunk));
+    let bytes = Shared::new(bytes);
+    db.convert_value(key, Type::String, string::new_bytes(&bytes, Some(bytes.clone()))).is_some()
 }
 
 /// Advances the state of CLIENT REPLY SKIP, which suppresses the reply of the next command only.
