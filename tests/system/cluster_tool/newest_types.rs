@@ -1,4 +1,4 @@
-//! Native bitmaps and path hashes on their way between the nodes of a cluster.
+//! Native bitmaps and path hashes in an atomic slot migration, and in the backup of a cluster.
 
 use redis::Value;
 

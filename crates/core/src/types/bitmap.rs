@@ -21,7 +21,7 @@ pub enum BitsMut<'a> {
 }
 
 impl<'a> Bits<'a> {
-    /// What a missing key reads as.
+    /// The bits of a missing key.
     pub const EMPTY: Bits<'static> = Bits::String(Cow::Borrowed(&[]));
 
     /// The bits that an entry holds; none if it is neither a string nor a bitmap.
