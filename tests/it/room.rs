@@ -234,7 +234,8 @@ fn uploads_that_never_wait_starve_no_other() {
     begin_burst(&mut node);
     assert!(is_unread(&mut node, "0"));
     let upload = set("key", 100_000);
-    for _ in 0..50 {
+    // The debt of the burst takes 131 ms.
+    for _ in 0..200 {
         node.send("busy", &upload[..1000]);
         node.send("busy", &upload[1000..]);
         node.advance_ms(1);

@@ -14,7 +14,7 @@ use super::{ClientId, Server};
 use crate::base::MonoTime;
 
 /// The rate at which uploads may grow beyond their budget, in addition to the bytes that completed ones release.
-const GROWTH_BYTES_PER_US: usize = 32;
+const GROWTH_BYTES_PER_US: usize = 8;
 /// The growth that needs no wait after a time without growth.
 const CREDIT_BYTES_MAX: usize = 4 << 20;
 /// A turn counts as at most this long. The server was busy or had no input for the rest, and did not wait for senders.
@@ -23,8 +23,10 @@ const TURN_US_MAX: u64 = 1000;
 const DELAYED_DIVISOR: u64 = 16;
 /// After a waiting upload has completed, others get no credit for this long, because more are likely to complete.
 const COMPLETION_US: u64 = 10_000;
-/// An exempt upload loses its turn once it lags by this much.
-const EXEMPT_LAG_US_MAX: u64 = 50_000;
+/// An exempt upload's turn lasts this long, plus the time that its bytes would have taken at `GROWTH_BYTES_PER_US`.
+const EXEMPT_US: u64 = 20_000;
+/// The most time that an exempt upload can have left, and so the longest turn of a sender that has stalled.
+const EXEMPT_US_MAX: u64 = 250_000;
 /// A further excess is forgiven, which bounds each wait.
 const DEBT_BYTES_MAX: usize = 1 << 20;
 
@@ -58,14 +60,16 @@ pub(crate) struct Waiter {
 pub(crate) struct Exempt {
     pub(crate) client: ClientId,
     pub(crate) held_bytes: usize,
-    /// How far its sender is behind the rate `GROWTH_BYTES_PER_US`.
-    lag_us: u64,
+    /// The value of `held_bytes` when its turn began.
+    first_bytes: usize,
+    /// The rest of its turn.
+    left_us: u64,
 }
 
 impl Uploads {
     /// Begins a client's turn to be exempt.
     pub(crate) fn make_exempt(&mut self, client: ClientId, held_bytes: usize) {
-        self.exempt = Some(Exempt { client, held_bytes, lag_us: 0 });
+        self.exempt = Some(Exempt { client, held_bytes, first_bytes: held_bytes, left_us: EXEMPT_US });
         self.last_exempt = Some(client);
     }
 
@@ -73,7 +77,7 @@ impl Uploads {
     pub(crate) fn handle_input(&mut self, client: ClientId, held_bytes: usize, do_writers_wait: bool) {
         if let Some(exempt) = self.exempt.as_mut().filter(|exempt| exempt.client == client) {
             let added_bytes = held_bytes.saturating_sub(exempt.held_bytes);
-            exempt.lag_us = exempt.lag_us.saturating_sub((added_bytes / GROWTH_BYTES_PER_US) as u64);
+            exempt.left_us = EXEMPT_US_MAX.min(exempt.left_us + (added_bytes / GROWTH_BYTES_PER_US) as u64);
             exempt.held_bytes = held_bytes;
             if do_writers_wait {
                 self.allowed_bytes -= added_bytes as isize;
@@ -91,15 +95,18 @@ impl Uploads {
         let elapsed_us = now.since(std::mem::replace(&mut self.updated_at, now)).min(TURN_US_MAX);
         let elapsed_us = if do_writers_wait { elapsed_us / DELAYED_DIVISOR } else { elapsed_us };
         if !do_writers_wait && let Some(exempt) = &mut self.exempt {
-            exempt.lag_us += elapsed_us;
+            exempt.left_us = exempt.left_us.saturating_sub(elapsed_us);
         }
-        self.exempt.take_if(|exempt| exempt.lag_us > EXEMPT_LAG_US_MAX);
         let credited_us = elapsed_us.saturating_sub(self.suspended_us);
         self.suspended_us = self.suspended_us.saturating_sub(elapsed_us);
         let added_bytes = credited_us as usize * GROWTH_BYTES_PER_US;
         let credit_bytes = self.allowed_bytes + added_bytes as isize - paced_bytes as isize;
         let credit_bytes = credit_bytes.clamp(-(DEBT_BYTES_MAX as isize), CREDIT_BYTES_MAX as isize);
         self.allowed_bytes = paced_bytes as isize + credit_bytes;
+        // The bytes of an expired turn are paced from now on. They have been paid for with its length.
+        if let Some(exempt) = self.exempt.take_if(|exempt| exempt.left_us == 0) {
+            self.allowed_bytes += exempt.held_bytes.saturating_sub(exempt.first_bytes) as isize;
+        }
     }
 
     /// Suspends the credit for time, because an upload that had waited has completed.
@@ -135,9 +142,9 @@ mod tests {
             // The time and the paced bytes; the credit.
             (0, 11 * MB, 3 * MB),
             (0, 14 * MB, 0),
-            (1000, 14 * MB, 32_000),
-            (1000, 12 * MB, 2 * MB + 32_000),
-            (1_000_000, 12 * MB, 2 * MB + 64_000),
+            (1000, 14 * MB, 8000),
+            (1000, 12 * MB, 2 * MB + 8000),
+            (1_000_000, 12 * MB, 2 * MB + 16_000),
             (1_000_000, MB, CREDIT_BYTES_MAX),
             (1_000_000, 500 * MB, 0),
             (1_000_000, 498 * MB, 2 * MB - DEBT_BYTES_MAX),
@@ -153,11 +160,27 @@ mod tests {
         for (bytes_per_us, stays) in [(GROWTH_BYTES_PER_US, true), (GROWTH_BYTES_PER_US / 2, false)] {
             let mut uploads = Uploads::default();
             uploads.make_exempt(ClientId(1), 0);
-            for now_us in (0..3 * EXEMPT_LAG_US_MAX).step_by(500) {
+            for now_us in (0..3 * EXEMPT_US).step_by(500) {
                 uploads.handle_input(ClientId(1), now_us as usize * bytes_per_us, false);
                 uploads.advance(MonoTime(now_us), 0, false);
             }
             assert_eq!(uploads.exempt.is_some(), stays);
+        }
+    }
+
+    #[test]
+    fn a_turn_lasts_as_long_as_its_bytes_would_have_taken_and_leaves_no_debt() {
+        for (bytes, turn_us) in [(0, EXEMPT_US), (800_000, EXEMPT_US + 100_000), (100 * MB, EXEMPT_US_MAX)] {
+            let mut uploads = Uploads::default();
+            uploads.make_exempt(ClientId(1), 0);
+            uploads.handle_input(ClientId(1), bytes, false);
+            let mut now_us = 0;
+            while uploads.exempt.is_some() {
+                now_us += 1000;
+                uploads.advance(MonoTime(now_us), 0, false);
+            }
+            assert_eq!(now_us, turn_us);
+            assert_eq!(uploads.credit_bytes(bytes), turn_us as usize * GROWTH_BYTES_PER_US);
         }
     }
 
