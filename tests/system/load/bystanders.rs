@@ -83,9 +83,16 @@ fn a_slow_upload_does_not_enlarge_its_receive_buffer() {
     assert!(sizes.len() == 2 && sizes[0].abs_diff(sizes[1]) < MB / 2, "{details}");
 }
 
+/// Several I/O threads keep no order between connections, even for short requests.
 #[test]
 fn a_deletion_does_not_overtake_an_upload_that_has_arrived() {
-    let (server, mut conn) = full_cache(&[]);
+    for threads in ["1", "2"] {
+        delete_arrived_uploads(threads);
+    }
+}
+
+fn delete_arrived_uploads(threads: &str) {
+    let (server, mut conn) = full_cache(&["--io-threads", threads]);
     let mut deleter = Conn::to(&server);
     let upload = set("probe", 100_000);
     let own_socket = format!("sport = :{}", conn.socket().get_ref().local_addr().unwrap().port());
