@@ -334,8 +334,14 @@ fn an_unread_reply_of_the_proxy_port_holds_up_no_upload() {
 #[test]
 fn subscribers_that_lag_are_closed_only_if_nothing_can_be_evicted_in_a_tight_process() {
     // A hundred subscribers fill the process while the backlog of each is still small.
-    for (subscriber_count, limit_mb, are_closed) in [(20, LIMIT_MB, true), (100, LIMIT_MB, true), (20, 2048, false)] {
-        let server = start(&["--maxmemory-policy", "allkeys-lru", "--working-memory", "16mb"]);
+    let table = [
+        (20, "16mb", LIMIT_MB, true),
+        (100, "16mb", LIMIT_MB, true),
+        (100, "64mb", LIMIT_MB, true),
+        (20, "16mb", 2048, false),
+    ];
+    for (subscriber_count, working_memory, limit_mb, are_closed) in table {
+        let server = start(&["--maxmemory-policy", "allkeys-lru", "--working-memory", working_memory]);
         let mut conn = Conn::to(&server);
         conn.ask_inline(&format!("CONFIG SET process-memory-limit {limit_mb}mb"));
         write(&mut conn, &mut Rng::new(7), &["SET"], 10_000, MAXMEMORY_MB);

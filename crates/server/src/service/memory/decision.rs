@@ -56,7 +56,7 @@ pub(super) struct Reading {
     pub(super) charges: KernelCharges,
     /// The allocator's total.
     pub(super) allocated: usize,
-    /// The unexecuted requests and unread messages of clients.
+    /// The unexecuted requests and unread messages of clients, and the output that I/O threads hold.
     pub(super) backlogs: usize,
     /// The received bytes that are about to be copied: the largest upload, if the server has replicas or an AOF, and a
     /// huge command of the master.
@@ -241,8 +241,9 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
     // The cap gets its chance first: ordinary clients are closed only if the process has grown in spite of it.
     let has_cap_failed = was_relieved || reading.is_exhausted;
     let closes_clients = reading.expected_peak() > marks.critical && has_cap_failed && has_grown;
-    // Many small backlogs hold as much memory as a large one.
-    let client_bytes_min = if reading.backlogs > reading.allowance { BACKLOG_MIN } else { RELEASED_MIN };
+    // Many small backlogs hold as much memory as a large one. Without eviction, it suffices that they explain the excess.
+    let backlog_bytes_max = if reading.is_exhausted { excess.min(reading.allowance) } else { reading.allowance };
+    let client_bytes_min = if reading.backlogs > backlog_bytes_max { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
         excess,
         client_bytes_min: closes_clients.then_some(client_bytes_min),
@@ -397,9 +398,18 @@ mod tests {
     }
 
     #[test]
-    fn small_clients_are_closed_only_if_all_backlogs_exceed_the_allowance() {
-        for (backlogs_mb, bytes_min) in [(64, RELEASED_MIN), (65, BACKLOG_MIN)] {
-            let reading = Reading { backlogs: backlogs_mb * MB, ..at(1000, 961) };
+    fn small_clients_are_closed_only_if_all_backlogs_together_are_large() {
+        let table = [
+            // The backlogs and the allowance, in MB; whether nothing can be evicted; the threshold. The excess is 72 MB.
+            (64, 64, false, RELEASED_MIN),
+            (65, 64, false, BACKLOG_MIN),
+            (73, 128, false, RELEASED_MIN),
+            (73, 128, true, BACKLOG_MIN),
+            (72, 128, true, RELEASED_MIN),
+        ];
+        for (backlogs_mb, allowance_mb, is_exhausted, bytes_min) in table {
+            let reading =
+                Reading { backlogs: backlogs_mb * MB, allowance: allowance_mb * MB, is_exhausted, ..at(1000, 961) };
             assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
         }
     }

@@ -117,6 +117,8 @@ fn read(server: &mut Server) -> Option<Reading> {
     let copied_requests = if server.propagation.enabled { upload_bytes } else { 0 };
     // Only a huge command makes a replica buffer more than `BUDGET_MIN` of its stream.
     let stream_bytes = server.replication.master.as_ref().map_or(0, |master| master.stream.len());
+    let shared_message_bytes = server.keyspace.ledger().bytes_of(Account::Pushes);
+    let detached_bytes = server.keyspace.ledger().bytes_of(Account::ClientOutput);
     let resident = anonymous.saturating_add_signed(charges.bytes);
     Some(Reading {
         limit,
@@ -124,7 +126,7 @@ fn read(server: &mut Server) -> Option<Reading> {
         peak: resident,
         charges,
         allocated: alloc::used_memory(),
-        backlogs: clients.input + clients.pushes + server.keyspace.ledger().bytes_of(Account::Pushes),
+        backlogs: clients.input + clients.pushes + shared_message_bytes + detached_bytes,
         copied: copied_requests + stream_bytes.saturating_sub(BUDGET_MIN),
         relieved: memory.probe.relieved_bytes,
         since_purge_us: now.since(memory.probe.purged_at),
