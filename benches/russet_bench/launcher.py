@@ -2,6 +2,7 @@
 
 import csv
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -10,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from . import BenchError
@@ -17,6 +19,7 @@ from .client import HOST, Client, ReplyError
 
 SERVER_CORE, LOAD_CORE = 0, 1
 IMMEDIATE_SYNC = ("--repl-diskless-sync-delay", "0")
+BUS_WAIVER = ("--cluster-bus-port-protected-mode", "no")
 
 
 @dataclass(frozen=True)
@@ -36,7 +39,16 @@ class Program:
         return found
 
     def arguments(self, host: str, port: int, directory: str, options: Sequence[str]) -> list[str]:
-        return ["--bind", host, "--port", str(port), "--save", "", "--dir", directory, *options]
+        waiver = BUS_WAIVER if "--cluster-enabled" in options and needs_bus_waiver(self.executable()) else ()
+        return ["--bind", host, "--port", str(port), "--save", "", "--dir", directory, *waiver, *options]
+
+
+@cache
+def needs_bus_waiver(executable: str) -> bool:
+    """Whether the server refuses a cluster bus without TLS even on loopback, as Redis does from 8.12 on."""
+    banner = subprocess.run([executable, "--version"], capture_output=True, text=True, check=False, timeout=60).stdout
+    version = re.match(r"Redis server v=(\d+)\.(\d+)", banner)
+    return version is not None and (int(version[1]), int(version[2])) >= (8, 12)
 
 
 class LoadError(BenchError):

@@ -42,8 +42,7 @@ impl Server {
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
                 .args(["--dir", &dir.display().to_string()])
                 .args(io_threads_option(program))
-                // A cluster node with an unauthenticated bus starts only on loopback.
-                .args(if options.contains(&"--cluster-enabled") { &["--bind", "127.0.0.1"][..] } else { &[] })
+                .args(if options.contains(&"--cluster-enabled") { bus_options(program) } else { &[] })
                 .args(options.iter().map(|word| match *word {
                     "{free_port}" => free_port().to_string(),
                     _ => word.replace("{port}", &port.to_string()),
@@ -151,6 +150,20 @@ pub fn signal(name: &str, pid: impl Display) {
 fn io_threads_option(program: &str) -> Vec<String> {
     let count = std::env::var("RUSSET_TEST_IO_THREADS").ok().filter(|_| program == env!("CARGO_BIN_EXE_russet"));
     count.map(|count| vec!["--io-threads".to_owned(), count]).unwrap_or_default()
+}
+
+/// The options with which a cluster node may have an unauthenticated bus. Russet allows one on loopback, and Redis
+/// from 8.12 on only with a waiver.
+fn bus_options(program: &str) -> &'static [&'static str] {
+    let banner = Command::new(program).arg("--version").output().expect("the server's version").stdout;
+    let banner = String::from_utf8_lossy(&banner);
+    let version = banner.strip_prefix("Redis server v=").unwrap_or_default();
+    let release: Vec<u32> = version.split('.').take(2).filter_map(|part| part.parse().ok()).collect();
+    if release[..] >= [8, 12][..] {
+        &["--bind", "127.0.0.1", "--cluster-bus-port-protected-mode", "no"]
+    } else {
+        &["--bind", "127.0.0.1"]
+    }
 }
 
 /// The client ports of servers. This range, that of their bus ports and the system's ephemeral ports are disjoint.
