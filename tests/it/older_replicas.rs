@@ -53,6 +53,18 @@ fn a_replica_at_the_same_address_replaces_only_a_disconnected_one() {
 }
 
 #[test]
+fn a_function_is_registered_twice_only_if_all_replicas_accept_that() {
+    let register = "redis.register_function('f', function() end) ";
+    for (options, count, is_accepted) in [(RUSSET_0_9, 1, true), (RUSSET_0_9, 2, false), (RUSSET_NEWEST, 2, true)] {
+        let mut node = TestNode::new(&[]);
+        request_sync(&mut node, "r", options, "PSYNC ? -1");
+        let reply = node.ask(&format!("FUNCTION LOAD \"#!lua name=l\\n{}\"", register.repeat(count)));
+        let expected = if is_accepted { "l" } else { "(error) ERR A second registration of a function cannot be used" };
+        assert!(reply.starts_with(expected), "{options}: {reply}");
+    }
+}
+
+#[test]
 fn a_client_of_sync_counts_only_if_it_is_a_server() {
     for (options, is_server) in [(REDIS, true), ("capa eof", false), ("capa psync2 rdb-only 1", false)] {
         let mut node = TestNode::new(&[]);

@@ -286,10 +286,13 @@ fn register_function(lua: &Lua, args: &MultiValue, words: Words) -> Result<()> {
         return fail_table(format!("ERR {}", functions::BAD_NAME));
     }
     let register: Function = lua.named_registry_value("russet.register")?;
-    if !register.call::<bool>((lua.create_string(&registration.name)?, callback))? {
-        return fail_table("ERR Function already exists in the library");
+    let position: usize = register.call((lua.create_string(&registration.name)?, callback))?;
+    let mode = mode_of(lua);
+    let registered = &mut mode.borrow_mut().registered;
+    match registered.get_mut(position - 1) {
+        Some(earlier) => *earlier = Registration { is_replacement: true, ..registration },
+        None => registered.push(registration),
     }
-    mode_of(lua).borrow_mut().registered.push(registration);
     Ok(())
 }
 

@@ -94,6 +94,8 @@ pub struct Registration {
     pub(crate) description: Option<Vec<u8>>,
     pub(crate) flags: Vec<Vec<u8>>,
     pub(crate) words: Words,
+    /// Whether the library had already registered a function of this name.
+    pub is_replacement: bool,
 }
 
 /// How a script ended.

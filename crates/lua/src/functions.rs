@@ -48,6 +48,9 @@ pub fn parse_metadata(code: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     let invalid = || "Invalid library metadata".to_owned();
     let end = code.iter().position(|&byte| byte == b'\n').ok_or_else(invalid)?;
     let parts = split_args(&code[..end]).filter(|parts| !parts.is_empty()).ok_or_else(invalid)?;
+    if crate::shebang::has_line_break(&parts) {
+        return Err("Invalid symbols in library metadata".to_owned());
+    }
     let mut name: Option<Vec<u8>> = None;
     for part in &parts[1..] {
         match part.strip_prefix(b"name=") {

@@ -272,14 +272,13 @@ function engine.load(code, name)
   return ok, e
 end
 
+-- Returns the function's index. It replaces an earlier function of the same name.
 function engine.register(name, f)
   name = name:lower()
-  if places[name] then
-    return false
-  end
-  pending[#pending + 1] = f
-  places[name] = #pending
-  return true
+  local at = places[name] or #pending + 1
+  pending[at] = f
+  places[name] = at
+  return at
 end
 
 -- Keeps what the library registered, in these slots.

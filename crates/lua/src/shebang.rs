@@ -45,6 +45,9 @@ impl Shebang {
         };
         let parts = split_args(&script[..code_at]).filter(|parts| !parts.is_empty());
         let Some(parts) = parts else { return Err("Invalid engine in script shebang".to_owned()) };
+        if has_line_break(&parts) {
+            return Err("Invalid symbols in script shebang".to_owned());
+        }
         if parts[0] != b"#!lua" {
             return Err(format!("Unexpected engine in script shebang: {}", shown(&parts[0])));
         }
@@ -62,4 +65,9 @@ impl Shebang {
         }
         Ok(Shebang { flags: Some(flags), code_at })
     }
+}
+
+/// Whether a word of a `#!` line contains CR or LF, which quotes and escapes allow.
+pub(crate) fn has_line_break(words: &[Vec<u8>]) -> bool {
+    words.iter().flatten().any(|byte| matches!(byte, b'\r' | b'\n'))
 }

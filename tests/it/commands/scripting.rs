@@ -1337,3 +1337,24 @@ fn unpack_and_load_stay_within_the_memory_of_lua() {
         "#,
     );
 }
+
+#[test]
+fn the_last_registration_of_a_function_replaces_the_earlier_ones() {
+    let mut node = TestNode::new(&[]);
+    let register = |name: &str, value: u8| format!("redis.register_function('{name}', function() return {value} end) ");
+    let code = [register("f", 1), register("g", 2), register("F", 3)].concat();
+    assert_eq!(node.ask(&format!("FUNCTION LOAD \"#!lua name=l\\n{code}\"")), "l");
+    assert_eq!(node.ask("FCALL f 0"), "(int) 3");
+    assert_eq!(node.ask("FCALL g 0"), "(int) 2");
+    assert_eq!(node.ask("FUNCTION LIST").matches("description").count(), 2);
+}
+
+#[test]
+fn a_shebang_may_end_with_crlf_but_its_words_have_no_line_break() {
+    let mut node = TestNode::new(&[]);
+    assert_eq!(node.ask(r##"EVAL "#!lua\r\nreturn 1" 0"##), "(int) 1");
+    let reply = node.ask(r##"EVAL "#!lua \"a=\\r\"\nreturn 1" 0"##);
+    assert_eq!(reply, "(error) ERR Invalid symbols in script shebang");
+    let reply = node.ask(r##"FUNCTION LOAD "#!lua name=\"l\\n\"\nreturn 1""##);
+    assert_eq!(reply, "(error) ERR Invalid symbols in library metadata");
+}

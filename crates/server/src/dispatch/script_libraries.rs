@@ -2,6 +2,7 @@
 
 use crate::base::shown::shown;
 use crate::keyspace::{Keyspace, OnExisting};
+use crate::replication::Feature;
 use crate::scripting::{End, Engine, Kind, Libraries, Registration, Step, library_of, parse_metadata};
 use crate::state::{Freeing, Scripting, Server};
 
@@ -67,6 +68,9 @@ fn add_to(
     if let Some(function) = taken {
         return Err(format!("Function {} already exists", shown(&function.name)));
     }
+    if registered.iter().any(|function| function.is_replacement) {
+        check_replicas_replace_functions(server)?;
+    }
     let slots = engine.adopt(registered.len());
     if let Some(old) = libraries.insert(library_of(name, code, registered, slots)) {
         for function in &old.functions {
@@ -74,6 +78,17 @@ fn add_to(
         }
     }
     Ok(())
+}
+
+/// Refuses a client's library that registers a function twice, if a replica would fail to load it. The releases of
+/// Redis and Russet that accept such a library are those that have native bitmaps.
+fn check_replicas_replace_functions(server: &Server) -> Result<(), String> {
+    if server.is_replica() || server.persistence.loading.is_some() {
+        return Ok(());
+    }
+    let subject = "A second registration of a function";
+    let result = server.replication_state.older_replicas.check(Feature::Bitmaps, subject);
+    result.map_err(|error| error.to_string().trim_start_matches("ERR ").to_owned())
 }
 
 /// Removes all libraries.
