@@ -246,7 +246,8 @@ fn databases_may_be_limited() {
          > ACL SETUSER u on nopass +@all ~* &* db=0,2
          OK
          > ACL GETUSER u
-         [flags [on nopass sanitize-payload] passwords [] commands +@all keys ~* channels &* databases db=0,2 selectors []]
+         [flags [on nopass sanitize-payload] passwords [] commands +@all keys ~* channels &* databases db=0,2 selectors [] \
+         roles []]
          > ACL SETUSER u db=x
          (error) ERR Error in ACL SETUSER modifier 'db=x': Syntax error
          b> AUTH u any
@@ -289,7 +290,7 @@ fn databases_may_be_limited() {
          OK
          > ACL GETUSER v
          [flags [on nopass sanitize-payload] passwords [] commands \"-@all +get\" keys ~b channels \"\" databases \"\" selectors \
-         [[commands -@all keys \"\" channels \"\" databases db=0]]]
+         [[commands -@all keys \"\" channels \"\" databases db=0]] roles []]
          > ACL SETUSER u resetdbs
          OK
          b> GET k
@@ -763,5 +764,61 @@ fn exec_checks_the_keys_of_its_commands_again() {
          [(error) NOPERM ...no permission to touch the specified keys]
          > EXISTS k
          (int) 0",
+    );
+}
+
+#[test]
+fn a_queued_command_is_checked_in_the_database_that_the_transaction_selects() {
+    check(
+        "!reference ends: rules of Valkey
+         > ACL SETUSER u on nopass +@all ~* db=1 \"(+select +exec ~own db=0)\"
+         OK
+         b> AUTH u any
+         OK
+         b> MULTI
+         OK
+         b> SELECT 1
+         QUEUED
+         b> SET k 1
+         QUEUED
+         b> EXEC
+         [OK OK]
+         b> MULTI
+         OK
+         b> SELECT 0
+         QUEUED
+         b> SET k 2
+         (error) NOPERM ...
+         b> DISCARD
+         OK
+         b> SET k 3
+         OK
+         b> SELECT 0
+         OK
+         b> MULTI
+         OK
+         b> SELECT 1
+         QUEUED
+         b> EXEC NX k
+         (error) EXECABORT ...
+         b> SET k 4
+         (error) NOPERM ...",
+    );
+}
+
+#[test]
+fn a_key_permission_without_a_pattern_allows_only_the_empty_key() {
+    check(
+        "!reference ends: only Redis 8 accepts the rule
+         > ACL SETUSER u on nopass +@all %RW
+         OK
+         > ACL DRYRUN u GET \"\"
+         OK
+         > ACL DRYRUN u GET k
+         \"User u has no permissions to access the 'k' key\"
+         > ACL SETUSER u %
+         (error) ERR Error in ACL SETUSER modifier '%': Syntax error
+         > ACL SETUSER u %Rk
+         (error) ERR Error in ACL SETUSER modifier '%Rk': Syntax error",
     );
 }

@@ -16,7 +16,7 @@ use crate::state::{
     Command, CommandResult, Handler, Outcome, Server, ServerContext, context, external_users, next_start, permission,
 };
 
-use super::acl_permissions::{permission_fields, write_permissions};
+use super::acl_permissions::{Form, write_permissions};
 use super::{acl_roles, help};
 
 /// The commands of this family.
@@ -226,7 +226,8 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     };
     let roles = user.role_names();
-    reply.map(2 + permission_fields(user) + usize::from(!roles.is_empty()));
+    let form = Form::of_user(user);
+    reply.map(2 + form.permission_fields() + usize::from(form == Form::Valkey));
     reply.bulk(b"flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -238,8 +239,8 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
     for hash in &user.passwords {
         reply.bulk(hash.as_bytes());
     }
-    write_permissions(reply, user);
-    if !roles.is_empty() {
+    write_permissions(reply, user, form);
+    if form == Form::Valkey {
         reply.bulk(b"roles");
         reply.array(roles.len());
         for name in &roles {

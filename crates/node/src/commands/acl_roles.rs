@@ -1,6 +1,6 @@
 //! The subcommands of ACL that manage roles, as in Valkey 9.2.
 
-use super::acl_permissions::{permission_fields, write_permissions};
+use super::acl_permissions::{Form, write_permissions};
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -76,8 +76,8 @@ fn getrole(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.null();
         return Ok(Outcome::Done);
     };
-    cx.reply.map(permission_fields(role) + 1);
-    write_permissions(&mut cx.reply, role);
+    cx.reply.map(Form::Valkey.permission_fields() + 1);
+    write_permissions(&mut cx.reply, role, Form::Valkey);
     let users = cx.server.acl.users_of_role(&role.name);
     cx.reply.bulk(b"users");
     cx.reply.array(users.len());

@@ -227,7 +227,8 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
         [b'~' | b'%', ..] if selector.has_all_keys() => return Err(Why::KeysAfterAll),
         [b'~', pattern @ ..] => add_keys(selector, pattern, KeyAccess { reads: true, writes: true })?,
         [b'%', rest @ ..] => {
-            let tilde = rest.iter().position(|&byte| byte == b'~').ok_or(Why::Syntax)?;
+            // As in Redis, the pattern is empty if the `~` is missing.
+            let tilde = rest.iter().position(|&byte| byte == b'~').unwrap_or(rest.len());
             let mut access = KeyAccess::default();
             for letter in &rest[..tilde] {
                 match letter.to_ascii_uppercase() {
@@ -239,7 +240,7 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
             if access == KeyAccess::default() {
                 return Err(Why::Syntax);
             }
-            add_keys(selector, &rest[tilde + 1..], access)?;
+            add_keys(selector, rest.get(tilde + 1..).unwrap_or_default(), access)?;
         }
         [b'&', pattern @ ..] => {
             if selector.has_all_channels() {

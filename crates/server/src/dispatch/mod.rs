@@ -100,7 +100,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
             let error = CommandError::coded("OOM no memory is left for more commands in this transaction");
             return refuse(server, index, Some(id), argv, Verdict::Refuse(error));
         }
-        Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, index, id, argv)),
+        Verdict::Queue => return Dispatched::Done(queue(server, index, id, argv)),
         Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
         Verdict::Stop => return Dispatched::Done(Flow::Stop),
         Verdict::Import => return Dispatched::Import(id),
@@ -304,8 +304,8 @@ fn note_refusal(clients: &mut Clients, index: ClientIndex) {
     }
 }
 
-fn queue(clients: &mut Clients, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Flow {
-    let Some(client) = clients.at(index) else { return Flow::Stop };
+fn queue(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Flow {
+    let Some(client) = server.clients.at(index) else { return Flow::Stop };
     // The transaction cannot succeed after a refused command or a changed key, so no more commands are kept.
     if !client.flags.has(ClientFlags::DIRTY_EXEC.or(ClientFlags::DIRTY_CAS)) {
         let multi = client.multi.get_or_insert_default();
@@ -317,6 +317,9 @@ fn queue(clients: &mut Clients, index: ClientIndex, id: CommandId, argv: &[&[u8]
         Reply::new(&mut client.out, client.proto).raw(b"+QUEUED\r\n");
     }
     client.flags = client.flags.without(ClientFlags::REPLY_SKIP);
+    if client.flags.has(ClientFlags::RESTRICTED) {
+        crate::state::permission::note_queued(server, index, id, argv);
+    }
     Flow::Next
 }
 

@@ -96,7 +96,29 @@ pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]])
     let Some(client) = server.clients.get_at(index) else { return Ok(()) };
     // The clients of a deleted user are denied every command until they are closed.
     let user = server.acl.user(&client.user).ok_or(Denied::Command)?;
-    check_user(server, user, id, argv, i64::from(client.db.0))
+    // A queued command will run in the database that the transaction selects. EXEC checks its conditions before that.
+    let queued_db = client.multi.as_ref().and_then(|multi| multi.selected);
+    let is_exec = || server.commands.entry(id).full_name == "exec";
+    let db = match queued_db {
+        Some(db) if !is_exec() => db,
+        _ => client.db,
+    };
+    check_user(server, user, id, argv, i64::from(db.0))
+}
+
+/// Notes a command that a restricted client has queued, for the checks of the commands after it.
+#[cold]
+pub(crate) fn note_queued(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
+    if server.commands.entry(id).full_name != "select" {
+        return;
+    }
+    let databases = 0..server.keyspace.databases() as i64;
+    let db = argv.get(1).and_then(|word| crate::base::number::parse_i64(word)).filter(|db| databases.contains(db));
+    if let Some(db) = db
+        && let Some(client) = server.clients.at(index)
+    {
+        client.multi.get_or_insert_default().selected = Some(DbIndex(db as u16));
+    }
 }
 
 /// May this user run this command while database `db` is selected?

@@ -25,7 +25,7 @@ fn a_role_adds_selectors_to_its_users() {
         b> GET a:1
         (error) NOPERM ...
         > ACL GETROLE reader
-        [commands "-@all -get" keys ~a:* channels "" selectors [] users [ann]]
+        [commands "-@all -get" keys ~a:* channels "" databases alldbs selectors [] users [ann]]
         > ACL LIST
         ["role reader ~a:* resetchannels -@all -get" "user ann ... role=reader" ...]
         > ACL DELROLE reader

@@ -182,6 +182,8 @@ pub struct MultiState {
     pub(crate) bytes: usize,
     /// The allocated size of the arguments.
     pub(crate) allocated: usize,
+    /// The database of the last queued SELECT, if the client is restricted by ACL rules.
+    pub(crate) selected: Option<DbIndex>,
 }
 
 /// A connection.
