@@ -772,6 +772,48 @@ fn accept_slot_link(node: &mut TestNode, replies: &[&str]) -> LinkId {
 }
 
 #[test]
+fn an_import_reports_its_progress_and_keeps_it_after_the_end() {
+    let secret = vec![Extension::Ambiguous(vec![b'a'; 40])];
+    let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", secret);
+    node.links = Some(Vec::new());
+    // The slot of `a`.
+    node.ask("CLUSTER MIGRATION IMPORT 15495 15495");
+    accept_slot_link(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
+    let keys = accept_slot_link(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n", "SET a 1\r\nSET {a}2 1\r\n"]);
+    let progress = |node: &mut TestNode| {
+        let status = node.ask("CLUSTER MIGRATION STATUS ALL").replace("(int) ", "");
+        status.split_once(" phase ").map(|(_, rest)| rest.to_owned()).expect("a phase")
+    };
+    let expected = |phase: &str, percent: u8, caught_up: f64, total: u8| {
+        format!(
+            "{phase} snapshot_progress_perc {percent} incremental_progress_perc {caught_up} snapshot_total_keys {total} \
+             snapshot_processed_keys 2 incremental_lag_bytes 0]]"
+        )
+    };
+    assert_eq!(progress(&mut node), expected("snapshot", 0, 0.0, 0));
+    node.node.link_received(keys, b"CLUSTER SYNCSLOTS SNAPSHOT-EOF\r\n");
+    node.advance_ms(10);
+    assert_eq!(progress(&mut node), expected("incremental", 100, 99.99, 2));
+    node.ask("CLUSTER MIGRATION CANCEL ALL");
+    node.advance_ms(200);
+    assert_eq!(progress(&mut node), expected("incremental", 100, 99.99, 2));
+}
+
+#[test]
+fn a_migration_starts_with_the_request_of_valkey_cli() {
+    let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", Vec::new());
+    node.links = Some(Vec::new());
+    node.ask("SET b 1");
+    let nodes = node.ask("CLUSTER NODES");
+    let other = nodes.split("\\n").find(|line| !line.contains("myself")).expect("another node");
+    let other = &other.trim_start_matches('"')[..40];
+    let reply = node.ask(&format!("CLUSTER MIGRATESLOTS \"SLOTSRANGE\\x00\" 0 5000 NODE {other}"));
+    assert_eq!(reply, "OK");
+    let status = node.ask("CLUSTER MIGRATION STATUS ALL");
+    assert!(status.contains("snapshot_total_keys (int) 1 snapshot_processed_keys (int) 0"), "{status}");
+}
+
+#[test]
 fn an_import_from_redis_takes_search_dictionaries_but_no_unknown_write() {
     for (command, continues) in [("_FT.DICTADD", true), ("_FT.UNKNOWN", false)] {
         let secret = vec![Extension::Ambiguous(vec![b'a'; 40])];

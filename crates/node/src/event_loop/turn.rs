@@ -3,6 +3,7 @@
 
 use crate::dispatch::sliced;
 use crate::service::proxy;
+use crate::service::slot_migration::progress::{self, Sampling};
 
 use super::Node;
 
@@ -74,6 +75,10 @@ impl Turn {
                 }
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
                 node.write_append_only_file(ended);
+                if !node.server.slot_moves.is_quiet() {
+                    let server = &mut node.server;
+                    progress::measure(&mut server.slot_moves, &server.keyspace, server.now.mono, Sampling::Due);
+                }
                 if node.server.proxy.is_active() {
                     node.server.proxy.flush(node.server.now.mono, &mut node.server.actions);
                 }

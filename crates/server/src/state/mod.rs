@@ -61,7 +61,7 @@ pub use propagation::Propagation;
 pub use scan_cursor::parse_scan_cursor;
 pub use scripting::{Freeing, ScriptRequest, Scripting};
 pub use sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
-pub use slot_migration::{MoveState, SlotMigration};
+pub use slot_migration::{MigrationProgress, MoveState, SlotMigration};
 pub use sync_replication::State;
 pub use table::{CommandEntry, CommandId, CommandTable, KeyPlace};
 pub use tls_sessions::{TLS_SESSION_BYTES, tls_session_bytes_max};

@@ -118,6 +118,50 @@ impl SlotMigration {
     }
 }
 
+/// The latest measurement of a migration (`service::slot_migration::progress`).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MigrationProgress {
+    /// Whether the snapshot has been transferred, so that only later writes remain.
+    pub has_snapshot: bool,
+    pub processed_keys: usize,
+    /// The keys of the snapshot; 0 while that is unknown.
+    pub total_keys: usize,
+    /// After the snapshot, the bytes that wait to be sent or applied.
+    pub lag_bytes: usize,
+    pub(crate) lag_bytes_peak: usize,
+    pub(crate) counted_at: MonoTime,
+}
+
+impl MigrationProgress {
+    /// The measurement as it applies to a migration in this state.
+    pub fn in_state(self, state: MoveState) -> MigrationProgress {
+        if state != MoveState::Success {
+            return self;
+        }
+        let keys = self.processed_keys.max(self.total_keys);
+        MigrationProgress { has_snapshot: true, processed_keys: keys, total_keys: keys, lag_bytes: 0, ..self }
+    }
+
+    pub fn snapshot_percent(&self) -> f64 {
+        match self.total_keys {
+            _ if self.has_snapshot => 100.0,
+            0 => 0.0,
+            total_keys => 100.0 * self.processed_keys as f64 / total_keys as f64,
+        }
+    }
+
+    /// The share of the highest lag that has been caught up. Only a migration that has succeeded reaches 100.
+    pub fn incremental_percent(&self, state: MoveState) -> f64 {
+        if state == MoveState::Success {
+            return 100.0;
+        }
+        if !self.has_snapshot {
+            return 0.0;
+        }
+        (100.0 - 100.0 * self.lag_bytes as f64 / self.lag_bytes_peak.max(1) as f64).min(99.99)
+    }
+}
+
 /// Buffered commands, with the SELECTs between them.
 #[derive(Debug, Default)]
 pub(crate) struct Commands {
@@ -322,6 +366,8 @@ pub struct SlotMigrations {
     pub(crate) pullers: BTreeMap<ClientId, NodeId>,
     /// Finished migrations, newest first.
     pub(crate) ended: VecDeque<SlotMigration>,
+    /// By the names of running and finished migrations.
+    pub progress: BTreeMap<String, MigrationProgress>,
     /// The number of finished exports, by the name of their final state.
     pub ended_exports: BTreeMap<&'static str, u64>,
     /// The database that is selected in the stream of propagated writes. Maintained only while there are exports.

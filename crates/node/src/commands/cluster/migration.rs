@@ -3,13 +3,17 @@
 
 use super::slots::accept_loss_of_last_slot;
 use super::{check_count, cluster_of};
+use crate::base::number::format_f64;
 use crate::cluster::{MYSELF, NodeId, NodeKey, SlotSet};
-use crate::resp::CommandError;
+use crate::resp::{CommandError, Reply};
 use crate::service::slot_migration::import::Proposal;
+use crate::service::slot_migration::progress::{self, Sampling};
 use crate::service::slot_migration::{MigrationContext, export, export_redis, import, is_trimming, tasks};
 use crate::spec::*;
 use crate::state::client::{Block, TimeoutReply};
-use crate::state::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, SlotMigration};
+use crate::state::{
+    ClientFlags, Command, CommandResult, Handler, MigrationProgress, MoveState, Outcome, ServerContext, SlotMigration,
+};
 
 const FLAGS: Flags = Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE);
 
@@ -127,14 +131,14 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     import::check_can_begin(cx.server)?;
     let mut groups: Vec<(SlotSet, NodeKey, _)> = Vec::new();
     while let Some(word) = argv.get(at) {
-        if !word.eq_ignore_ascii_case(b"SLOTSRANGE") {
+        if !is_keyword(word, "SLOTSRANGE") {
             return Err(CommandError::Syntax);
         }
         at += 2;
         let slots = import::read_ranges(argv, &mut at)?;
         let owner = common_owner(cx, &slots)?;
         let target = match (argv.get(at), argv.get(at + 1)) {
-            (Some(word), Some(id)) if word.eq_ignore_ascii_case(b"NODE") => lookup_node(cx, id)?,
+            (Some(word), Some(id)) if is_keyword(word, "NODE") => lookup_node(cx, id)?,
             _ => return Err(CommandError::Syntax),
         };
         at += 2;
@@ -177,6 +181,11 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Like Valkey, ignores what follows a NUL byte. `valkey-cli` sends `SLOTSRANGE` with one.
+fn is_keyword(word: &[u8], keyword: &str) -> bool {
+    word.split(|&byte| byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
 }
 
 /// The master of all these slots.
@@ -295,6 +304,7 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
 }
 
 fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
+    progress::measure(&mut cx.server.slot_moves, &cx.server.keyspace, cx.now.mono, Sampling::All);
     let moves = &cx.server.slot_moves;
     let all = moves.pulls.values().map(|pull| &pull.about).chain(moves.all());
     // On the source, all attempts of a task share its name. Only the newest is reported.
@@ -305,7 +315,7 @@ fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
     for about in all {
         let is_failure = !about.message.is_empty();
         let reply = &mut cx.reply;
-        reply.map(12);
+        reply.map(18);
         let id = if about.task.is_empty() { &about.name } else { &about.task };
         let ranges: Vec<String> =
             about.slots.ranges().iter().map(|range| format!("{}-{}", range.start(), range.end())).collect();
@@ -331,6 +341,26 @@ fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
             reply.bulk(name.as_bytes());
             reply.int(value);
         }
+        let progress = moves.progress.get(&about.name).copied().unwrap_or_default();
+        write_progress(reply, &progress.in_state(about.state), about.state);
+    }
+}
+
+/// Writes six entries of a map.
+fn write_progress(reply: &mut Reply<'_>, progress: &MigrationProgress, state: MoveState) {
+    reply.bulk(b"phase");
+    reply.bulk(if progress.has_snapshot { b"incremental" } else { b"snapshot" });
+    reply.bulk(b"snapshot_progress_perc");
+    reply.double_text(format_f64(progress.snapshot_percent()).as_bytes());
+    reply.bulk(b"incremental_progress_perc");
+    reply.double_text(format_f64(progress.incremental_percent(state)).as_bytes());
+    for (name, value) in [
+        ("snapshot_total_keys", progress.total_keys),
+        ("snapshot_processed_keys", progress.processed_keys),
+        ("incremental_lag_bytes", progress.lag_bytes),
+    ] {
+        reply.bulk(name.as_bytes());
+        reply.int(value as i64);
     }
 }
 

@@ -8,6 +8,7 @@ pub mod import;
 pub mod import_redis;
 pub(crate) mod leftovers;
 mod pause_probe;
+pub mod progress;
 mod reclaim;
 pub mod tasks;
 
