@@ -39,7 +39,6 @@ macro_rules! choices {
         }
     )*};
 }
-pub(super) use choices;
 
 /// The error message that lists the accepted values.
 pub(super) fn not_one_of(shape: &Shape) -> String {
@@ -58,8 +57,8 @@ choices! {
     ClusterConfigSaveBehavior { Sync = "sync", BestEffort = "best-effort" }
     /// The kind of endpoint in cluster redirects.
     EndpointType { Ip = "ip", Hostname = "hostname", UnknownEndpoint = "unknown-endpoint" }
-    /// Which per-slot statistics are collected.
-    SlotStats { No = "no", Yes = "yes", Cpu = "cpu", Net = "net", Mem = "mem" }
+    /// Whether Valkey forks for a background save.
+    ForklessPolicy { RequireFork = "require-fork", PreferForkless = "prefer-forkless" }
     /// Which connections may use a dangerous command or directive: none, all, or local ones.
     ProtectedFrom { No = "no", Yes = "yes", Local = "local" }
     /// Which scrapes of /metrics need credentials: none, all, or those from other machines if INFO needs them too.

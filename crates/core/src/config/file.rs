@@ -285,8 +285,8 @@ pub(super) const DEPTH_MAX: usize = 32;
 /// Obsolete directives of older servers. They are accepted with one value, and ignored.
 const OBSOLETE: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
-/// Name prefixes of the directives of Redis's modules and of Valkey 9.2. A directive with such a prefix is skipped
-/// unless it is in the directive table.
+/// Name prefixes of the directives of Redis's modules, and of those that earlier releases have skipped. A line with such
+/// a prefix is skipped unless the directive table accepts it. None of them may protect data or restrict access.
 const SKIPPED: &[&[u8]] = &[
     b"search-",
     b"ts-",
@@ -387,9 +387,7 @@ impl Loader<'_> {
         if let Some(directive) = Directive::find(&entry.words[0]) {
             let result = self.read_directive(directive, &entry);
             // Existing files may have invalid values for these directives, and must still load.
-            let was_skipped = ["repl-compression", "search-", "ts-", "tls-groups"]
-                .iter()
-                .any(|prefix| directive.name().starts_with(prefix));
+            let was_skipped = SKIPPED.iter().any(|prefix| directive.name().as_bytes().starts_with(prefix));
             if result.is_ok() || entry.words.len() < 2 || !was_skipped || directive.name() == "search-timeout" {
                 return result;
             }

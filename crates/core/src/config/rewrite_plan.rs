@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::directive::{Directive, Flags};
 use super::file::words_of;
 use super::rewrite::Extent;
-use super::setting::Origin;
+use super::setting::{Origin, Shape};
 use super::source_lines::{LineSource, SourceLine};
 use super::table::{Config, DIRECTIVES};
 use super::words::{quote_if_needed, split_words};
@@ -67,13 +67,18 @@ impl RewritePlan {
         for directive in DIRECTIVES {
             let Some(lines) = by_directive.get(directive.name()) else { continue };
             let is_moot = directive.name() == "replicaof" && changes.running.cluster_enabled;
-            let has_effect = !is_moot && !directive.flags.contains(Flags::ABSENT);
             let is_included = lines.iter().any(|line| line.is_included());
+            let is_source_aware = changes.running.config_rewrite_source_aware && extent == Extent::Needed;
+            let is_settled = is_source_aware && !is_moot && is_settled_by_source(directive, lines, changes.running);
+            if is_settled || has_foreign_value(directive, lines, changes) {
+                plan.keep(directive.name());
+                continue;
+            }
             // Without a plan, a line for one client class makes a rewrite add the defaults of the others. They would
             // override an included file that sets those classes later.
             let has_classes = directive.name() == "client-output-buffer-limit" && extent == Extent::Needed;
             let needs_plan = is_included || has_classes;
-            if !has_effect || !needs_plan {
+            if is_moot || !needs_plan {
                 continue;
             }
             let directive_lines = DirectiveLines { directive, lines };
@@ -301,4 +306,34 @@ fn sentinel_key(arguments: &[Vec<u8>]) -> Vec<Vec<u8>> {
 
 fn join_quoted(words: &[Vec<u8>]) -> Vec<u8> {
     words.iter().map(|word| quote_if_needed(word)).collect::<Vec<_>>().join(&b' ')
+}
+
+/// For `config-rewrite-source-aware`: whether the invocation sets the directive, or its lines give the running value.
+fn is_settled_by_source(directive: &Directive, lines: &[&SourceLine], running: &Config) -> bool {
+    let is_of_invocation = |line: &&SourceLine| {
+        matches!(line.source, LineSource::Invocation | LineSource::Included { include_number: None, .. })
+    };
+    if lines.iter().any(is_of_invocation) {
+        return true;
+    }
+    let are_lines_kept = lines.iter().all(|line| line.is_reached_from_main_file());
+    let next = evaluate(directive, lines.iter().copied());
+    are_lines_kept && values_of(directive, &next) == values_of(directive, running)
+}
+
+/// Whether the file has a value that Russet replaces with another, which is still in effect. Its lines stay, so that
+/// the server that the file was written for finds its setting again.
+fn has_foreign_value(directive: &Directive, lines: &[&SourceLine], changes: &Changes<'_>) -> bool {
+    if directive.flags.contains(Flags::ABSENT) {
+        return true;
+    }
+    let [line] = lines else { return false };
+    let [word] = &line.arguments[..] else { return false };
+    let shown = directive.show(changes.running);
+    let is_synonym = matches!(directive.shape, Shape::Bool) && !word.eq_ignore_ascii_case(&shown);
+    if !is_synonym || line.source != LineSource::MainFile || changes.assigned.contains(directive.name()) {
+        return false;
+    }
+    let mut config = Config::default();
+    directive.read(&mut config, &[word], Origin::FirstLine).is_ok() && directive.show(&config) == shown
 }

@@ -131,7 +131,10 @@ macro_rules! number_settings {
 
             fn lines(&self, default: &Self, shape: &Shape) -> Vec<Line> {
                 let words = match shape {
-                    Shape::Memory { .. } | Shape::MemoryOrShareOfProcess => format_memory(*self as i64).into_bytes(),
+                    // Older releases accept no unit for the sizes that -1 disables.
+                    Shape::Memory { min: 0.., .. } | Shape::MemoryOrShareOfProcess => {
+                        format_memory(*self as i64).into_bytes()
+                    }
                     _ => self.show(shape),
                 };
                 vec![Line { words, is_forced: self != default }]
@@ -339,10 +342,14 @@ pub(super) mod check {
         Ok(())
     }
 
-    /// Accepts an address that has no character that would corrupt its line in nodes.conf.
+    /// Accepts an IP address or a host name, without a port. The names of containers may have underscores.
     pub(crate) fn announced_ip(word: &[u8]) -> Result<(), &'static str> {
-        if word.iter().any(|byte| !byte.is_ascii_graphic() || b",=@\"'\\".contains(byte)) {
-            return Err("Announced IP contained invalid character");
+        let is_name = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        let text = std::str::from_utf8(word).unwrap_or("?");
+        let (address, zone) = text.split_once('%').unwrap_or((text, ""));
+        let is_ipv6 = address.parse::<std::net::Ipv6Addr>().is_ok() && is_name(zone);
+        if !is_name(text) && !is_ipv6 {
+            return Err("Hostnames may only contain alphanumeric characters, hyphens or dots");
         }
         if word.len() >= 46 { Err("Announced IP is too long") } else { Ok(()) }
     }

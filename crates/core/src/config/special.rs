@@ -523,3 +523,85 @@ impl Setting for ThreadCount {
         }
     }
 }
+
+/// The value of `io-threads-client-types`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientTypes(Vec<&'static str>);
+
+impl ClientTypes {
+    const NAMES: &[&str] = &[
+        "all",
+        "replication-compressed",
+        "master-compressed",
+        "replica-compressed",
+        "replication",
+        "master",
+        "replica",
+        "normal",
+    ];
+
+    pub(super) fn all() -> ClientTypes {
+        ClientTypes(vec!["all"])
+    }
+}
+
+impl Setting for ClientTypes {
+    const SHAPE: Shape = Shape::Choice(ClientTypes::NAMES);
+    const IS_LIST: bool = true;
+
+    fn read(&mut self, words: &[&[u8]], shape: &Shape, _: Origin) -> Result<(), String> {
+        self.0.clear();
+        for word in words {
+            let name = ClientTypes::NAMES.iter().find(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+            let name = name.ok_or_else(|| not_one_of(shape))?;
+            if !self.0.contains(name) {
+                self.0.push(name);
+            }
+        }
+        Ok(())
+    }
+
+    fn show(&self, _: &Shape) -> Vec<u8> {
+        self.0.join(" ").into_bytes()
+    }
+}
+
+/// `cluster-slot-stats-enabled`: the set of per-slot statistics that are collected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlotStats(u8);
+
+impl SlotStats {
+    pub const NO: SlotStats = SlotStats(0);
+    pub const CPU: SlotStats = SlotStats(1);
+    pub const NET: SlotStats = SlotStats(2);
+    const NAMES: &[&str] = &["no", "yes", "cpu", "net", "mem"];
+    /// The bits of each name.
+    const BITS: [u8; 5] = [0, 7, 1, 2, 4];
+
+    pub fn contains(self, other: SlotStats) -> bool {
+        self.0 & other.0 == other.0
+    }
+}
+
+impl Setting for SlotStats {
+    const SHAPE: Shape = Shape::Choice(SlotStats::NAMES);
+    const IS_LIST: bool = true;
+
+    fn read(&mut self, words: &[&[u8]], shape: &Shape, _: Origin) -> Result<(), String> {
+        self.0 = 0;
+        for word in words {
+            let index = SlotStats::NAMES.iter().position(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+            self.0 |= SlotStats::BITS[index.ok_or_else(|| not_one_of(shape))?];
+        }
+        Ok(())
+    }
+
+    fn show(&self, _: &Shape) -> Vec<u8> {
+        let all = || SlotStats::NAMES.iter().zip(SlotStats::BITS);
+        if let Some((name, _)) = all().find(|(_, bits)| *bits == self.0) {
+            return name.as_bytes().to_vec();
+        }
+        let parts = all().filter(|(_, bits)| bits.is_power_of_two() && self.0 & bits != 0);
+        parts.map(|(name, _)| *name).collect::<Vec<_>>().join(" ").into_bytes()
+    }
+}

@@ -100,6 +100,12 @@ directives! {
         "tls-key-file" => tls_key_file: Text = Text::default(), VOLATILE;
         /// Password of the server's key, if it is encrypted.
         "tls-key-file-pass" => tls_key_file_pass: Text = Text::default(), SENSITIVE.or(VOLATILE);
+        /// Second server certificate, for peers that lack the algorithm of the first.
+        "tls-alt-cert-file" => tls_alt_cert_file: Text = Text::default(), ABSENT;
+        /// Private key of the second certificate.
+        "tls-alt-key-file" => tls_alt_key_file: Text = Text::default(), ABSENT;
+        /// Password of that key.
+        "tls-alt-key-file-pass" => tls_alt_key_file_pass: Text = Text::default(), SENSITIVE.or(ABSENT);
         /// Certificate for outgoing connections, if not the server's.
         "tls-client-cert-file" => tls_client_cert_file: Text = Text::default(), VOLATILE;
         /// Private key for outgoing connections.
@@ -200,6 +206,8 @@ directives! {
         "cluster-databases" => cluster_databases: i32 = 1, IMMUTABLE.or(HIDDEN), int(1, INT_MAX);
         /// Working directory, which holds the RDB file, the AOF and nodes.conf.
         "dir" => dir: Text = Text::default(), PROTECTED.or(DENY_LOADING);
+        /// Make CONFIG REWRITE skip the directives of the command line, and keep the lines whose value is unchanged.
+        "config-rewrite-source-aware" => config_rewrite_source_aware: bool = false, IMMUTABLE;
         /// Which clients may change protected directives with CONFIG SET.
         "enable-protected-configs" => enable_protected_configs: ProtectedFrom = ProtectedFrom::No, IMMUTABLE;
         /// Which clients may run DEBUG.
@@ -282,8 +290,8 @@ directives! {
         "active-expire-effort" => active_expire_effort: i32 = 1, UNUSED, int(1, 10);
         /// Lazily expire arbitrary keys that nested commands access.
         "lazyexpire-nested-arbitrary-keys" => lazyexpire_nested_arbitrary_keys: bool = true, HIDDEN.or(UNUSED);
-        /// Keep histograms of the sizes of keys.
-        "key-memory-histograms" => key_memory_histograms: bool = false, ABSENT;
+        /// Report histograms of the memory of collections in INFO keysizes.
+        "key-memory-histograms" => key_memory_histograms: bool = false, MODIFIABLE;
         /// Free evicted values on a background thread.
         "lazyfree-lazy-eviction" => lazyfree_lazy_eviction: bool = false, MODIFIABLE;
         /// Free expired values on a background thread.
@@ -350,8 +358,12 @@ directives! {
         "rdb-del-sync-files" => rdb_del_sync_files: bool = false, MODIFIABLE;
         /// Fsync RDB files every few megabytes while writing.
         "rdb-save-incremental-fsync" => rdb_save_incremental_fsync: bool = true, MODIFIABLE;
-        /// File to load at start, as aof:name or rdb:name.
-        "preload-file" => preload_file: Text = Text::default(), IMMUTABLE.or(HIDDEN).or(ABSENT), Shape::Text(check::preload_file);
+        /// Keep the metadata for saves without a fork. Russet never forks.
+        "forkless-infrastructure-enabled" => forkless_infrastructure_enabled: bool = false, IMMUTABLE.or(HIDDEN).or(UNUSED);
+        /// Whether background saves fork.
+        "forkless-policy" => forkless_policy: ForklessPolicy = ForklessPolicy::RequireFork, UNUSED;
+        /// Backup to load instead of the server's own files, as rdb:PATH or aof:PATH. Give it for one start only.
+        "preload-file" => preload_file: Text = Text::default(), IMMUTABLE.or(HIDDEN), Shape::Text(check::preload_file);
         /// Directory of backups below the working directory.
         "backupdirname" => backupdirname: Text = Text::from("backupdir"), IMMUTABLE.or(HIDDEN), Shape::Text(check::backupdirname);
         /// Seconds that a sealed backup is kept (0 is no limit).
@@ -458,8 +470,12 @@ directives! {
         "tracking-table-max-keys" => tracking_table_max_keys: u64 = 1_000_000, MODIFIABLE, int(0, LONG_MAX);
         /// Send Russet replicas the access times and frequencies that eviction uses.
         "repl-access-hints" => repl_access_hints: bool = true, MODIFIABLE;
-        /// Compress new replication connections with zstd, if both ends are Russet and enable it. `yes` and `lz4` mean `zstd`.
-        "repl-compression" => repl_compression: ReplCompression = ReplCompression::No, MODIFIABLE;
+        /// Compress new replication connections with zstd, if both ends are Russet and enable it. `yes`, `lz4` and Redis's levels from 1 to 22 mean `zstd`.
+        "repl-compression" => repl_compression: ReplCompression = ReplCompression::NO, MODIFIABLE;
+        /// Milliseconds after which compressed replication data are sent. Russet sends them without a delay.
+        "repl-compression-max-latency" => repl_compression_max_latency: i32 = 100, UNUSED, int(0, INT_MAX);
+        /// Slow down writers while a replica falls behind.
+        "repl-throttling-enabled" => repl_throttling_enabled: bool = false, UNUSED;
         /// RDB version of the oldest Redis replica, which decides the commands that are refused: 12 for Redis 7.4, 8.2 or 8.4, 13 for 8.6, 14 for 8.8, 15 for 8.10, 17 for 8.12.
         "replica-assumed-rdb-version" => replica_assumed_rdb_version: i32 = 10, MODIFIABLE, int(10, INT_MAX);
     }
@@ -512,6 +528,8 @@ directives! {
         "cluster-require-full-coverage" => cluster_require_full_coverage: bool = true, MODIFIABLE;
         /// Disable automatic failover to this replica. Valkey's `if-empty` means `no`.
         "cluster-replica-no-failover" | "cluster-slave-no-failover" => cluster_replica_no_failover: bool = false, MODIFIABLE;
+        /// Order of replicas with equal offsets in a failover.
+        "cluster-replica-priority" => cluster_replica_priority: i32 = 0, UNUSED, int(0, INT_MAX);
         /// Fail over to a replica before a master shuts down.
         "cluster-failover-on-shutdown" => cluster_failover_on_shutdown: bool = true, MODIFIABLE;
         /// Timeout of a manual failover, in milliseconds.
@@ -557,7 +575,7 @@ directives! {
         /// Percentage of commands sampled for cluster compatibility.
         "cluster-compatibility-sample-ratio" => cluster_compatibility_sample_ratio: i32 = 0, ABSENT, int(0, 100);
         /// Collect per-slot CPU and network statistics for CLUSTER SLOT-STATS. Memory is not tracked.
-        "cluster-slot-stats-enabled" => cluster_slot_stats_enabled: SlotStats = SlotStats::No, MODIFIABLE;
+        "cluster-slot-stats-enabled" => cluster_slot_stats_enabled: SlotStats = SlotStats::NO, MODIFIABLE;
         /// Lag at which a slot migration pauses writes if it cannot reach slot-migration-max-failover-repl-bytes.
         "cluster-slot-migration-handoff-max-lag-bytes" => cluster_slot_migration_handoff_max_lag_bytes: u64 = 1 << 20, MODIFIABLE, memory(0, LONG_MAX);
         /// Maximum write pause at the end of an atomic slot migration, in milliseconds.
@@ -582,6 +600,8 @@ directives! {
         "lua-enable-deprecated-api" => lua_enable_deprecated_api: bool = false, IMMUTABLE.or(HIDDEN).or(ABSENT);
         /// Enable insecure Lua functions.
         "lua-enable-insecure-api" => lua_enable_insecure_api: bool = false, PROTECTED.or(HIDDEN).or(ABSENT);
+        /// Memory for cached EVAL scripts, in bytes or percent of maxmemory (0 is no limit).
+        "maxmemory-scripts" => maxmemory_scripts: MemoryOrPercent = MemoryOrPercent::Bytes(0), UNUSED;
         /// Slow log threshold, in microseconds (-1 disables).
         "slowlog-log-slower-than" | "commandlog-execution-slower-than" => slowlog_log_slower_than: i64 = 10_000, MODIFIABLE, int(-1, LONG_MAX);
         /// Maximum number of slow log entries.
@@ -590,12 +610,14 @@ directives! {
         "slowlog-entry-max-argc" => slowlog_entry_max_argc: i32 = 32, MODIFIABLE, int(2, INT_MAX);
         /// Bytes of an argument kept in an entry of the slow log.
         "slowlog-entry-max-string-len" => slowlog_entry_max_string_len: i64 = 128, MODIFIABLE, int(1, LONG_MAX);
+        /// Measure the CPU time of slow commands and event loop iterations.
+        "off-cpu-tracking" => off_cpu_tracking: bool = true, MODIFIABLE;
         /// Threshold of the large request log, in bytes (-1 disables).
-        "commandlog-request-larger-than" => commandlog_request_larger_than: i64 = 1_048_576, MODIFIABLE, int(-1, LONG_MAX);
+        "commandlog-request-larger-than" => commandlog_request_larger_than: i64 = 1_048_576, MODIFIABLE, memory(-1, LONG_MAX);
         /// Maximum number of entries in the large request log.
         "commandlog-large-request-max-len" => commandlog_large_request_max_len: i64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Threshold of the large reply log, in bytes (-1 disables).
-        "commandlog-reply-larger-than" => commandlog_reply_larger_than: i64 = 1_048_576, MODIFIABLE, int(-1, LONG_MAX);
+        "commandlog-reply-larger-than" => commandlog_reply_larger_than: i64 = 1_048_576, MODIFIABLE, memory(-1, LONG_MAX);
         /// Maximum number of entries in the large reply log.
         "commandlog-large-reply-max-len" => commandlog_large_reply_max_len: i64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Threshold of the latency monitor, in milliseconds (0 disables).
@@ -612,6 +634,8 @@ directives! {
         "hotkeys-window-seconds" => hotkeys_window_seconds: i32 = 1, MODIFIABLE, int(1, 300);
         /// Percentiles of latency that INFO shows.
         "latency-tracking-info-percentiles" => latency_tracking_info_percentiles: Percentiles = Percentiles(vec![50.0, 99.0, 99.9]), MODIFIABLE;
+        /// Report histograms of consumer groups in INFO streams.
+        "stream-stats" => stream_stats: bool = false, MODIFIABLE;
         /// Milliseconds after which a stall is logged (0 disables).
         "watchdog-period" => watchdog_period: i32 = 0, HIDDEN, int(0, INT_MAX);
         /// Classes of keyspace events to publish.
@@ -740,6 +764,10 @@ directives! {
         "io-threads" => io_threads: ThreadCount = ThreadCount::Fixed(1), IMMUTABLE, int(1, 256);
         /// Use I/O threads for reads as well as writes; they always do both.
         "io-threads-do-reads" => io_threads_do_reads: bool = false, IMMUTABLE.or(HIDDEN).or(UNUSED);
+        /// Kinds of connections that I/O threads may serve.
+        "io-threads-client-types" => io_threads_client_types: ClientTypes = ClientTypes::all(), IMMUTABLE.or(HIDDEN).or(UNUSED);
+        /// Microseconds between polls of the cluster bus and replication links during a burst of requests.
+        "priority-preemptive-poll-interval-us" => priority_preemptive_poll_interval_us: i32 = 2000, UNUSED, int(0, INT_MAX);
         /// Keep I/O threads active regardless of load.
         "io-threads-always-active" => io_threads_always_active: bool = false, HIDDEN.or(UNUSED);
         /// Minimum number of I/O threads for zero-copy replies.

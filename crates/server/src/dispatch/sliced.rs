@@ -126,7 +126,7 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
             key,
             [call.sliced_us, reply_bytes],
         );
-        if cx.config.cluster_slot_stats_enabled != SlotStats::No {
+        if cx.config.cluster_slot_stats_enabled != SlotStats::NO {
             let usage = Usage { cpu_us: call.sliced_us, bytes_in: 0, bytes_out: reply_bytes };
             cx.metrics.slot_stats.add(cx.keyspace.slot_in(call.db, key), usage);
         }

@@ -59,8 +59,8 @@ impl Metric {
     fn is_collected(self, directive: SlotStats) -> bool {
         match self {
             Metric::KeyCount => true,
-            Metric::Cpu => matches!(directive, SlotStats::Yes | SlotStats::Cpu),
-            Metric::BytesIn | Metric::BytesOut => matches!(directive, SlotStats::Yes | SlotStats::Net),
+            Metric::Cpu => directive.contains(SlotStats::CPU),
+            Metric::BytesIn | Metric::BytesOut => directive.contains(SlotStats::NET),
         }
     }
 

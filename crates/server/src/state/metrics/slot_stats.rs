@@ -92,7 +92,7 @@ impl SlotStats {
 /// Whether slot statistics are enabled.
 #[inline]
 pub(crate) fn is_on(server: &Server) -> bool {
-    server.config.cluster_slot_stats_enabled != config::SlotStats::No
+    server.config.cluster_slot_stats_enabled != config::SlotStats::NO
 }
 
 /// Records the slots that a command used, whether a client, a script or a transaction called it.
