@@ -39,6 +39,7 @@ mod older_replicas;
 mod overload;
 mod path_hash_storage;
 mod pipelines;
+mod preload;
 mod propagation;
 mod proxy;
 mod remote;

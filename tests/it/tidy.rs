@@ -32,7 +32,9 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["replication"],
     &["cluster"],
     &["commit", "last_run", "reserves"],
-    &["load", "memory", "snapshot_queue"],
+    &["snapshot_queue"],
+    &["preload"],
+    &["load", "memory"],
     &["shutdown"],
 ];
 /// The crates that have a single subject, and therefore no layers.

@@ -114,3 +114,87 @@ fn a_configuration_of_redis_stack_starts_and_names_the_missing_modules() {
         assert!(!report.contains("rediscompat"), "{report}");
     });
 }
+
+/// Lines as Redis 8.12 or Valkey 9.2 write them, each with the value that CONFIG GET then reports.
+const NEWEST_LINES: [(&str, &str); 21] = [
+    ("cluster-replica-no-failover if-empty", "no"),
+    ("cluster-replica-priority 3", "3"),
+    ("cluster-slot-stats-enabled cpu net", "cpu net"),
+    ("commandlog-reply-larger-than 1mb", "1048576"),
+    ("commandlog-request-larger-than -1", "-1"),
+    ("forkless-infrastructure-enabled yes", "yes"),
+    ("forkless-policy prefer-forkless", "prefer-forkless"),
+    ("io-threads-client-types master normal", "master normal"),
+    ("key-memory-histograms yes", "yes"),
+    ("lua-enable-insecure-api yes", "no"),
+    ("maxmemory-scripts 5%", "5%"),
+    ("notify-keyspace-events \"bE\"", "bE"),
+    ("off-cpu-tracking no", "no"),
+    ("priority-preemptive-poll-interval-us 500", "500"),
+    ("rdbcompression lz4", "yes"),
+    ("repl-compression 3", "3"),
+    ("repl-compression-max-latency 7", "7"),
+    ("repl-throttling-enabled yes", "yes"),
+    ("stream-stats yes", "yes"),
+    ("tls-alt-cert-file \"rsa.crt\"", ""),
+    ("tls-alt-key-file-pass \"secret\"", ""),
+];
+
+fn rewritten_lines(connection: &mut Connection, file: &str) -> Vec<String> {
+    redis::cmd("CONFIG").arg("REWRITE").exec(connection).expect("a rewrite");
+    std::fs::read_to_string(file).expect("the file").lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn the_lines_of_the_newest_servers_load_and_survive_a_rewrite() {
+    let content: String = NEWEST_LINES.iter().map(|(line, _)| format!("{line}\n")).collect();
+    with_file("newest.conf", content.as_bytes(), |dir| {
+        let file = format!("{dir}/newest.conf");
+        let server = Server::start(RUSSET, &[&file]);
+        let mut connection = connect(&server);
+        let rewritten = rewritten_lines(&mut connection, &file);
+        for (line, value) in NEWEST_LINES {
+            let name = line.split(' ').next().expect("a name");
+            let setting = redis::cmd("CONFIG").arg(&["GET", name]).query(&mut connection);
+            assert_eq!(setting, Ok([name, value].map(str::to_owned)));
+            // Older releases could not read this size with its unit.
+            let line = line.replace("1mb", "1048576");
+            assert!(rewritten.contains(&line), "{line}: {rewritten:?}");
+        }
+        // A value that the operator sets replaces the other server's, even if Russet treats both alike.
+        let request = ["SET", "rdbcompression", "yes", "cluster-replica-no-failover", "yes"];
+        redis::cmd("CONFIG").arg(&request).exec(&mut connection).expect("valid values");
+        let rewritten = rewritten_lines(&mut connection, &file);
+        for line in ["rdbcompression yes", "cluster-replica-no-failover yes"] {
+            assert!(rewritten.iter().any(|kept| kept == line), "{line}: {rewritten:?}");
+        }
+    });
+}
+
+#[test]
+fn a_rewrite_does_not_save_the_option_that_preloads_a_backup() {
+    with_file("backup.rdb", LZ4_FILE, |dir| {
+        let file = format!("{dir}/redis.conf");
+        std::fs::write(&file, "").expect("a file");
+        let server = Server::start(RUSSET, &[&file, "--preload-file", &format!("rdb:{dir}/backup.rdb")]);
+        let mut connection = connect(&server);
+        assert_eq!(connection.strlen("k"), Ok(100_000));
+        assert!(!rewritten_lines(&mut connection, &file).concat().contains("preload-file"));
+    });
+}
+
+#[test]
+fn only_a_source_aware_rewrite_skips_options_and_keeps_spellings() {
+    for (is_aware, expected) in [("yes", ["maxmemory 65536KB", "timeout 1"]), ("no", ["maxmemory 64mb", "timeout 200"])]
+    {
+        with_file("aware.conf", b"maxmemory 65536KB\ntimeout 1\nhz 20\n", |dir| {
+            let file = format!("{dir}/aware.conf");
+            let server = Server::start(RUSSET, &[&file, "--config-rewrite-source-aware", is_aware, "--timeout", "100"]);
+            let mut connection = connect(&server);
+            redis::cmd("CONFIG").arg(&["SET", "timeout", "200", "hz", "30"]).exec(&mut connection).expect("a change");
+            let lines = rewritten_lines(&mut connection, &file);
+            assert_eq!(lines[..2], expected);
+            assert_eq!(lines[2], "hz 30");
+        });
+    }
+}

@@ -7,6 +7,7 @@ use crate::base::MonoTime;
 use crate::base::job::Urgency;
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::{DbIndex, OnExisting};
+use crate::persistence::aof::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::rdb::{BuildLimits, LoadError, LoadOptions, RdbLoader, Reader};
 use crate::persistence::{CompressingSource, LoadSource, LoadedFrom, Loading, LoadingState, RdbSource};
 use crate::state::Server;
@@ -49,6 +50,28 @@ pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> R
     let workers = super::workers::for_file(&mut *server.host, &server.config, size, Urgency::Usual);
     let source = RdbSource::new(loader).with_workers(workers);
     begin(server, Box::new(source), LoadedFrom::Rdb, size, on_existing)?;
+    Ok(true)
+}
+
+/// Starts loading the files of an AOF, which have `total_bytes`. Returns false if there are none.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub(super) fn begin_aof(server: &mut Server, files: Vec<FileToLoad>, total_bytes: u64) -> Result<bool, LoadError> {
+    if files.is_empty() {
+        return Ok(false);
+    }
+    let torn_end = TornEnd {
+        truncate: server.config.aof_load_truncated,
+        corrupt_max: server.config.aof_load_corrupt_tail_max_size.max(0) as u64,
+    };
+    // Expired keys are kept until all commands are replayed: a later command may extend a key's TTL.
+    let options = LoadOptions { drop_before: None, ..load_options(server) };
+    let source = AofSource::new(server.host.disk(), files, options, torn_end, server.config.proto_max_bulk_len);
+    let workers = super::workers::for_file(&mut *server.host, &server.config, total_bytes, Urgency::Usual);
+    let source = Box::new(source.with_workers(workers));
+    server.persistence.aof.loaded_checksum = source.checksum();
+    begin(server, source, LoadedFrom::Aof, total_bytes, OnExisting::Refuse)?;
     Ok(true)
 }
 

@@ -1,6 +1,8 @@
 //! Chooses between the RDB file and the AOF at startup, and keeps the record on which that choice rests
 //! (`persistence::aof::lineage`).
 
+use std::path::Path;
+
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::persistence::LoadedFrom;
@@ -9,6 +11,9 @@ use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::rdb::{ByteSink, LoadError};
 use crate::service::PersistenceContext;
 use crate::service::decoder::rdb_path;
+
+/// The extension that is added to the name of a superseded RDB file.
+const SUPERSEDED: &str = "superseded";
 
 /// Selects the file to load. If that is not the one which `appendonly` names, the other is kept under another name.
 ///
@@ -36,7 +41,8 @@ fn choose_with_aof(cx: &mut PersistenceContext<'_>, comparison: Comparison) -> R
             )))
         }
         Comparison::RdbContinues => {
-            keep_aof(cx)?;
+            let rdb = rdb_path(cx.config);
+            keep_aof(cx, &format!("Loading {} instead of the AOF, because it continues the AOF", rdb.display()))?;
             cx.persistence.aof.lineage = Lineage::AHEAD;
             Ok(LoadedFrom::Rdb)
         }
@@ -83,8 +89,8 @@ fn choose_without_aof(cx: &mut PersistenceContext<'_>, comparison: Comparison) -
 }
 
 /// Copies the manifest to another name, and has a new AOF begin whose files are numbered after the old ones. The old
-/// manifest stays in effect until then, so a restart meanwhile makes the same choice.
-fn keep_aof(cx: &mut PersistenceContext<'_>) -> Result<(), LoadError> {
+/// manifest stays in effect until then, so a restart meanwhile makes the same choice. `cause` is logged.
+pub(super) fn keep_aof(cx: &mut PersistenceContext<'_>, cause: &str) -> Result<(), LoadError> {
     let disk = cx.host.disk();
     let aof = &mut cx.persistence.aof;
     let old = std::mem::take(&mut aof.manifest);
@@ -98,11 +104,20 @@ fn keep_aof(cx: &mut PersistenceContext<'_>) -> Result<(), LoadError> {
         LoadError::Aof(format!("Cannot keep the manifest of the superseded AOF as {path}: {}", reason(&error)))
     })?;
     log::warning(&format!(
-        "Loading {} instead of the AOF, because it continues the AOF. The old AOF is kept as {path}; delete that \
-         manifest and the files that it lists when you no longer need them.",
-        rdb_path(cx.config).display()
+        "{cause}. The old AOF is kept as {path}; delete that manifest and the files that it lists when you no longer \
+         need them."
     ));
     Ok(())
+}
+
+/// Like `keep_rdb`, unless `loaded` is the RDB file or its second name.
+pub(super) fn keep_rdb_unless_loaded(cx: &PersistenceContext<'_>, loaded: &Path) {
+    let disk = cx.host.disk();
+    let loaded = disk.absolute(loaded);
+    let rdb = disk.absolute(&rdb_path(cx.config));
+    if loaded != rdb && loaded != rdb.with_added_extension(SUPERSEDED) {
+        keep_rdb(cx);
+    }
 }
 
 /// Gives the RDB file, if there is one, a second name, which the next save does not replace.
@@ -112,12 +127,12 @@ fn keep_rdb(cx: &PersistenceContext<'_>) {
     if disk.size(&rdb).is_err() {
         return;
     }
-    let kept = rdb.with_added_extension("superseded");
+    let kept = rdb.with_added_extension(SUPERSEDED);
     // An earlier start may have kept a file.
     let _ = disk.remove(&kept);
     match disk.link(&rdb, &kept) {
         Ok(()) => log::notice(&format!("The older snapshot is kept as {}", kept.display())),
-        // The AOF has all of its writes, so the start continues.
+        // The loaded data supersede the snapshot, so the start continues.
         Err(error) => {
             log::warning(&format!("Cannot keep the older snapshot as {}: {}", kept.display(), reason(&error)))
         }

@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::base::disk::{self, parent, reason};
-use crate::base::job::Urgency;
 use crate::base::{Host, MonoTime, log};
 use crate::keyspace::{Keyspace, OnExisting, indexes};
-use crate::persistence::aof::{Aof, AofSource, AofState, CommandBatch, FileToLoad, Manifest, TornEnd, path_of};
+use crate::persistence::aof::{Aof, AofState, CommandBatch, FileToLoad, Manifest, path_of};
 use crate::persistence::claims::Claimant;
-use crate::persistence::rdb::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
+use crate::persistence::last_run::LastRun;
+use crate::persistence::rdb::{LoadError, LoadReport, REDIS_8_STREAM};
 use crate::persistence::{Loaded, LoadedAside, LoadedFrom, Persistence};
 use crate::search::Budget;
 use crate::service::PersistenceContext;
@@ -22,11 +22,12 @@ use crate::storage::alloc;
 use crate::time_share;
 
 use super::aof::{backup, rewrite};
+use super::preload::Backup;
 use super::propagation_error::{self, Origin};
 use super::replication::lost_data::BEGAN_EMPTY;
 use super::replication::{full_sync, replica, stale_master};
 use super::slot_migration::import;
-use super::{aof, lineage};
+use super::{aof, decoder, lineage};
 use crate::dispatch::{check_arity, deliver, lookup_propagated, script_libraries};
 
 pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
@@ -48,21 +49,7 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     let disk = server.host.disk();
     let aof = &server.persistence.aof;
     let (files, total_bytes) = FileToLoad::all(&*disk, &aof.manifest, |name| disk.absolute(&aof.names.path(name)))?;
-    if files.is_empty() {
-        return Ok(false);
-    }
-    let torn_end = TornEnd {
-        truncate: server.config.aof_load_truncated,
-        corrupt_max: server.config.aof_load_corrupt_tail_max_size.max(0) as u64,
-    };
-    // Expired keys are kept until all commands are replayed: a later command may extend a key's TTL.
-    let options = LoadOptions { drop_before: None, ..load_options(server) };
-    let source = AofSource::new(disk, files, options, torn_end, server.config.proto_max_bulk_len);
-    let workers = super::workers::for_file(&mut *server.host, &server.config, total_bytes, Urgency::Usual);
-    let source = Box::new(source.with_workers(workers));
-    server.persistence.aof.loaded_checksum = source.checksum();
-    begin(server, source, LoadedFrom::Aof, total_bytes, OnExisting::Refuse)?;
-    Ok(true)
+    decoder::begin_aof(server, files, total_bytes)
 }
 
 /// Reads the manifest, if there is one. Logs the reason and returns false if it is unreadable or invalid.
@@ -389,13 +376,17 @@ pub fn begin_at_start(server: &mut Server) {
     if !read_manifest(&mut PersistenceContext::of(server)) {
         return server.exit(1);
     }
-    super::last_run::read(server);
+    if server.config.preload_file.is_empty() {
+        super::last_run::read(server);
+    } else if server.cluster.is_some() {
+        server.persistence.last_run = LastRun::FilesReplaced;
+    }
     replica::follow_configured(server);
     open_sync_replication(server);
     if server.shutdown.is_over {
         return;
     }
-    match begin_own_files(server) {
+    match begin_files(server) {
         Ok(true) => {}
         Ok(false) => {
             server.replication.began_empty = true;
@@ -417,8 +408,11 @@ pub fn open_sync_replication(server: &mut Server) {
     }
 }
 
-/// Starts loading the AOF or the RDB file. Returns false if neither exists.
-fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
+/// Starts loading `preload-file`, the AOF or the RDB file. Returns false if there is none.
+fn begin_files(server: &mut Server) -> Result<bool, LoadError> {
+    if let Some(backup) = Backup::of(&server.config) {
+        return backup.begin(server).map(|()| true);
+    }
     if server.config.appendonly {
         upgrade_old_file(&mut server.persistence.aof, &*server.host).map_err(LoadError::Io)?;
     }
@@ -465,6 +459,7 @@ pub fn work(server: &mut Server) {
     }
     match end {
         None => {}
+        Some(Ok(report)) if let Some(backup) = Backup::of(&server.config) => finish_preload(server, &backup, &report),
         Some(Ok(report)) => {
             let seconds = server.host.mono_us().saturating_sub(started.0) as f64 / 1e6;
             match from {
@@ -496,6 +491,19 @@ pub fn work(server: &mut Server) {
             server.exit(1);
         }
     }
+}
+
+/// Completes a start from `preload-file`. The backup's replication history is not restored, so replicas sync fully.
+fn finish_preload(server: &mut Server, backup: &Backup, report: &LoadReport) {
+    server.persistence.last_load = (report.keys_loaded, report.keys_expired);
+    log::notice(&format!("DB loaded from preload-file: {} keys", server.keyspace.total_keys()));
+    if let Err(error) = backup.adopt(server) {
+        log_fatal(&error);
+        server.exit(1);
+        return;
+    }
+    finish_start(server, LoadedFrom::Rdb);
+    stale_master::handle_start(server, &LoadReport::default());
 }
 
 /// Skips a slice. The decoder stops once its queue is full.

@@ -20,6 +20,7 @@ pub mod load;
 pub mod memory;
 mod persistence_context;
 pub mod pinned;
+mod preload;
 mod progress;
 mod propagation_error;
 pub mod proxy;

@@ -113,6 +113,8 @@ pub fn new_content(
             plan.adjust_sentinel_lines(&mut owned.lines, &lines, &running.sentinel, saved, is_toml(&path));
         }
     }
+    // Saving this option would make every later start discard the writes since the backup.
+    plan.keep("preload-file");
     if server.sentinel.is_some() {
         keep_access_directives(&mut plan, &lines);
     }
