@@ -915,3 +915,31 @@ fn client_reply_is_refused_inside_a_transaction() {
         assert_eq!(node.ask("PING"), "PONG");
     }
 }
+
+#[test]
+fn client_info_counts_reads_and_pipelines() {
+    let mut node = TestNode::new(&[]);
+    node.send("b", b"PING\r\nPING\r\nPI");
+    node.send("b", b"N");
+    node.send("b", b"G\r\n");
+    node.send("a", b"CLIENT LIST ID 1\r\n");
+    let line = String::from_utf8(node.take_bulk("a")).expect("text");
+    assert!(line.ends_with(" read-events=3 avg-pipeline-len-sum=3 avg-pipeline-len-cnt=2\n"), "{line}");
+}
+
+#[test]
+fn client_info_counts_the_unsent_replies_that_refer_to_a_value() {
+    let mut node = TestNode::new(&[]);
+    node.ask("SETRANGE k 999999 x");
+    let (id, index) = node.stop_reading("b");
+    node.node.receive(index, b"GET k\r\n");
+    let line = |node: &mut TestNode| {
+        node.send("a", format!("CLIENT LIST ID {}\r\n", id.0).as_bytes());
+        String::from_utf8(node.take_bulk("a")).expect("text")
+    };
+    let with_key = line(&mut node);
+    assert!(with_key.contains(" omem-shared=1000000 omem-unshared=0 "), "{with_key}");
+    node.ask("DEL k");
+    let without_key = line(&mut node);
+    assert!(without_key.contains(" omem-shared=1000000 omem-unshared=1000000 "), "{without_key}");
+}

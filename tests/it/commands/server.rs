@@ -214,9 +214,9 @@ fn slow_and_large_commands_are_logged_without_secrets() {
          > SLOWLOG LEN
          (int) 1
          > SLOWLOG GET
-         !reference differs: Redis 8.10 appends the number of arguments
-         [[(int) 1 (int) 17... (int) ... [SLOWLOG LEN] 127.0.0.1:... \"\"] [(int) 0 (int) 17... (int) ... \
-         [CONFIG SET masterauth (redacted)] 127.0.0.1:... \"\"]]
+         !reference differs: older releases lack the number of arguments or the CPU time
+         [[(int) 1 (int) 17... (int) ... [SLOWLOG LEN] 127.0.0.1:... \"\" (int) 2 (int) ...] [(int) 0 (int) 17... \
+         (int) ... [CONFIG SET masterauth (redacted)] 127.0.0.1:... \"\" (int) 4 (int) ...]]
          > SLOWLOG GET -2
          (error) ERR count should be greater than or equal to -1
          > SLOWLOG RESET
@@ -497,8 +497,8 @@ fn sessions_count_hot_keys() {
         (error) ERR syntax error
         > HOTKEYS START METRICS 1 CPU COUNT 65
         (error) ERR COUNT must be between 1 and 64
-        > HOTKEYS START METRICS 1 CPU DURATION 0
-        (error) ERR DURATION must be between 1 and 1000000
+        > HOTKEYS START METRICS 1 CPU DURATION -1
+        (error) ERR DURATION must be between 0 and 1000000
         > HOTKEYS START METRICS 1 CPU SAMPLE 0
         (error) ERR SAMPLE ratio must be positive
         > HOTKEYS START METRICS 1 CPU SAMPLE
@@ -628,4 +628,87 @@ fn the_cursor_statistics_of_an_index_have_the_four_pairs_that_clients_read_by_po
     node.ask("FT.CREATE idx SCHEMA title TEXT");
     let text = node.ask("FT.INFO idx").replace("(int) ", "");
     assert!(text.contains("[global_idle 0 global_total 0 index_capacity 128 index_total 0]"), "{text}");
+}
+
+fn info(node: &mut TestNode, sections: &str) -> String {
+    node.send("a", format!("INFO {sections}\r\n").as_bytes());
+    String::from_utf8(node.take_bulk("a")).expect("text")
+}
+
+#[test]
+fn the_slow_log_has_eight_fields_unless_an_older_version_is_reported() {
+    let mut node = TestNode::new(&[("slowlog-log-slower-than", "0"), ("slowlog-entry-max-argc", "2")]);
+    for (version, request, end) in [
+        ("\"\"", "SLOWLOG GET 1", " \"\" (int) 5 (int) 0]]"),
+        ("\"\"", "COMMANDLOG GET 1 slow", " \"\"]]"),
+        ("10.0.0", "SLOWLOG GET 1", " \"\" (int) 5 (int) 0]]"),
+        ("8.8.0", "SLOWLOG GET 1", " \"\"]]"),
+    ] {
+        assert_eq!(node.ask(&format!("CONFIG SET redis-version {version}")), "OK");
+        node.ask("MSET a 1 b 2");
+        let reply = node.ask(request);
+        assert!(reply.ends_with(end), "{version} {request}: {reply}");
+    }
+}
+
+#[test]
+fn command_statistics_count_the_slow_calls_of_each_command() {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
+    for request in ["DEBUG SLEEP 0.02", "DEBUG SLEEP 0.03", "DEBUG SLEEP 0", "GET k"] {
+        node.ask(request);
+    }
+    let text = info(&mut node, "commandstats");
+    assert!(text.contains("calls=0,slowlog_count=2,slowlog_time_ms_sum=50.00,slowlog_time_ms_max=30.00\r\n"), "{text}");
+    assert_eq!(text.matches("slowlog_count").count(), 1, "{text}");
+    node.ask("CONFIG RESETSTAT");
+    node.ask("DEBUG SLEEP 0");
+    assert!(!info(&mut node, "commandstats").contains("slowlog_count"));
+}
+
+#[test]
+fn consumer_groups_are_counted_only_with_stream_stats() {
+    let mut node = TestNode::new(&[]);
+    for request in ["XADD s 1 f v", "XADD s 2 f v", "XADD t 1 f v", "XGROUP CREATE s g 0", "XGROUP CREATE s h 0"] {
+        node.ask(request);
+    }
+    node.ask("XREADGROUP GROUP g c STREAMS s >");
+    assert_eq!(info(&mut node, "streams"), "# Streams\r\n");
+    assert_eq!(info(&mut node, "keysizes"), "# Keysizes\r\ndb0_distrib_streams_items:1=1,2=1\r\n");
+    assert_eq!(node.ask("CONFIG SET stream-stats yes"), "OK");
+    let expected = "# Streams\r\ndb0_stream_distrib_streams_cgroups:0=1,2=1\r\ndb0_stream_distrib_cgroups_pel:0=1,2=1\r\n\
+                    db0_stream_distrib_cgroups_consumers:0=1,1=1\r\n";
+    assert_eq!(info(&mut node, "streams"), expected);
+    assert!(!info(&mut node, "default").contains("# Streams"));
+}
+
+#[test]
+fn a_hotkeys_session_with_the_duration_zero_has_no_limit() {
+    let mut node = TestNode::new(&[]);
+    assert_eq!(node.ask("HOTKEYS START METRICS 1 CPU DURATION 0"), "OK");
+    node.advance_ms(5000);
+    assert!(node.ask("HOTKEYS GET").contains("tracking-active (int) 1"));
+}
+
+#[test]
+fn an_announced_address_has_no_port() {
+    let mut node = TestNode::new(&[]);
+    for address in ["10.0.0.1", "2001:db8::1", "fe80::1%eth0", "node-1.example", "compose_service", "\"\""] {
+        assert_eq!(node.ask(&format!("CONFIG SET cluster-announce-ip {address}")), "OK");
+    }
+    for address in ["10.0.0.1:7000", "node:7000", "[::1]:7000", "10.0.0.0/8", "a%b", "::1%a,b", "\"a b\""] {
+        let reply = node.ask(&format!("CONFIG SET cluster-announce-ip {address}"));
+        assert!(reply.contains("Hostnames may only contain"), "{address}: {reply}");
+    }
+}
+
+#[test]
+fn the_memory_of_collections_is_counted_only_with_key_memory_histograms() {
+    let mut node = TestNode::new(&[("key-memory-histograms", "yes")]);
+    node.ask(&format!("RPUSH l {}", "x".repeat(5000)));
+    assert_eq!(
+        info(&mut node, "keysizes"),
+        "# Keysizes\r\ndb0_distrib_lists_items:1=1\r\ndb0_distrib_lists_sizes:4K=1\r\n"
+    );
+    node.ask("CONFIG SET key-memory-histograms no");
+    assert_eq!(info(&mut node, "keysizes"), "# Keysizes\r\ndb0_distrib_lists_items:1=1\r\n");
 }

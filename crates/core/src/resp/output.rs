@@ -259,8 +259,12 @@ impl Output {
         if count <= MEASURED_PIECES_MAX {
             return borrowed;
         }
-        let all_shared = self.queued.saturating_sub(self.owned + spill::spilled_bytes(self));
-        (all_shared as u128 * borrowed as u128 / shared.max(1) as u128) as usize
+        (self.shared_bytes() as u128 * borrowed as u128 / shared.max(1) as u128) as usize
+    }
+
+    /// The unsent bytes that refer to a string instead of copying it.
+    pub fn shared_bytes(&self) -> usize {
+        self.queued.saturating_sub(self.owned + spill::spilled_bytes(self))
     }
 
     /// Like `memory_bytes`, including a buffer borrowed from the pool.

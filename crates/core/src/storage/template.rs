@@ -316,6 +316,11 @@ pub fn totals() -> (usize, usize) {
     lock().as_ref().map_or((0, 0), |known| (known.templates.len(), known.bytes))
 }
 
+/// The number of hashes that use a template, including copies and deleted hashes that are not freed yet.
+pub fn owner_count() -> usize {
+    OWNERS.iter().map(|owners| owners.load(Relaxed)).sum()
+}
+
 fn lock() -> MutexGuard<'static, Option<Known>> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -64,6 +64,8 @@ pub(super) struct Batch {
     /// The number of slices and of requests in this turn, for INFO.
     pub(super) turn_slices: u64,
     pub(super) turn_requests: u64,
+    /// The part of `turn_requests` that is already counted for a client.
+    pub(super) counted_requests: u64,
 }
 
 impl Batch {
@@ -134,6 +136,7 @@ impl Node {
     fn execute_bytes(&mut self, index: ClientIndex, bytes: &[u8]) {
         let Some(client) = self.server.clients.at(index) else { return };
         client.net_input_bytes += bytes.len() as u64;
+        client.read_events += 1;
         self.server.stats.total_net_input_bytes += bytes.len() as u64;
         self.server.stats.total_reads_processed += 1;
         client.last_interaction = self.server.now.mono;
@@ -164,6 +167,7 @@ impl Node {
             return self.receive(index, &batch.bytes[bytes]);
         }
         client.net_input_bytes += bytes.len() as u64;
+        client.read_events += 1;
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += bytes.len() as u64;
         self.server.stats.total_reads_processed += 1;
@@ -667,6 +671,7 @@ impl Node {
         let count = argument.len() - placeholder.len();
         *placeholder = argument;
         client.net_input_bytes += count as u64;
+        client.read_events += 1;
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += count as u64;
         if count > 0 && self.enforce_query_limit(index) {
@@ -751,7 +756,11 @@ impl Node {
     fn finish_input(&mut self, index: ClientIndex) {
         let server = &mut self.server;
         deliver::note_output_at(server, index);
+        let requests = self.batch.turn_requests - self.batch.counted_requests;
+        self.batch.counted_requests = self.batch.turn_requests;
         let Some(client) = server.clients.at(index) else { return };
+        client.pipelines += u64::from(requests > 0);
+        client.pipelined_requests += requests;
         let query = client.query_bytes();
         let had_input = client.usage.input > 0;
         let flags = client.flags;

@@ -285,6 +285,12 @@ impl Node {
         self.server.memory.eviction.safe_below = self.server.memory.certainly_safe_bytes();
         self.server.stats.eventloop_cycles += 1;
         self.commands_before_turn = self.server.stats.total_commands_processed;
+        let Server { config, metrics, stats, host, .. } = &mut self.server;
+        if config.off_cpu_tracking {
+            metrics.off_cpu.begin_turn(stats, now.mono.0, || host.cpu_clock());
+        } else {
+            metrics.off_cpu.disable();
+        }
     }
 
     /// Completes the command phase of a turn: resumes unblocked clients, deletes expired keys and enforces limits.
@@ -364,6 +370,7 @@ impl Node {
             stats.input_turns += 1;
             stats.input_slices += std::mem::take(&mut self.batch.turn_slices);
             stats.input_requests += std::mem::take(&mut self.batch.turn_requests);
+            self.batch.counted_requests = 0;
         }
     }
 

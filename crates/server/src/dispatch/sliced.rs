@@ -136,5 +136,6 @@ fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
     let config = cx.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);
-    statistics::log_command(cx.metrics, config, *cx.now, cx.clients, index, &argv, [us, None, reply_bytes]);
+    let logged = statistics::LoggedCall { id: call.command, argv: &argv, values: [us, None, reply_bytes], cpu_us: 0 };
+    statistics::log_command(cx.metrics, config, *cx.now, cx.clients, index, &logged);
 }

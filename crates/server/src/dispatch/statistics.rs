@@ -1,6 +1,6 @@
 //! Counts a call in the command statistics, the latency monitor, the command logs and the slot statistics.
 
-use crate::base::{Now, PropagationOffset};
+use crate::base::{Now, PropagationOffset, log};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace};
@@ -8,7 +8,7 @@ use crate::replication::Replication;
 use crate::spec::Flags;
 use crate::state::metrics::commandlog::{self, LogEntry};
 use crate::state::metrics::slot_stats::{self, Usage};
-use crate::state::metrics::{LogKind, Metrics};
+use crate::state::metrics::{LogKind, Metrics, off_cpu};
 use crate::state::{ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats, secrets};
 
 /// The statistics that a call updates. Functions that take this context cannot change or propagate data.
@@ -20,6 +20,8 @@ pub(super) struct StatsContext<'a> {
     pub(super) keyspace: &'a Keyspace,
     pub(super) config: &'a Config,
     pub(super) now: &'a Now,
+    /// When the latest command has ended.
+    clock_us: &'a u64,
     cluster: Option<&'a Cluster>,
     propagation: &'a Propagation,
     replication: &'a Replication,
@@ -30,7 +32,20 @@ impl StatsContext<'_> {
     pub(super) fn of(server: &mut Server) -> StatsContext<'_> {
         let Server { stats, metrics, commands, clients, keyspace, config, now, propagation, replication, .. } = server;
         let cluster = server.cluster.as_deref();
-        StatsContext { stats, metrics, commands, clients, keyspace, config, now, cluster, propagation, replication }
+        let clock_us = &server.clock_us;
+        StatsContext {
+            stats,
+            metrics,
+            commands,
+            clients,
+            keyspace,
+            config,
+            now,
+            clock_us,
+            cluster,
+            propagation,
+            replication,
+        }
     }
 }
 
@@ -42,6 +57,17 @@ pub(super) struct SlotCost {
     pub(super) out_before: usize,
     pub(super) offset: PropagationOffset,
     pub(super) selected: Option<DbIndex>,
+}
+
+/// A call that may reach the threshold of a command log.
+pub(super) struct LoggedCall<'a> {
+    pub(super) id: CommandId,
+    /// The request, without secrets.
+    pub(super) argv: &'a [&'a [u8]],
+    /// The duration, the request's bytes and the reply's bytes. None skips that log.
+    pub(super) values: [Option<u64>; 3],
+    /// See `LogEntry::cpu_us`.
+    pub(super) cpu_us: u64,
 }
 
 /// Counts a command of this replica's master, which gets no reply.
@@ -101,20 +127,32 @@ pub(super) fn count(
     let is_long = config.commandlog_request_larger_than >= 0
         && request_bytes as u64 >= config.commandlog_request_larger_than as u64;
     if is_slow || is_large || is_long {
-        log_command(
-            cx.metrics,
-            config,
-            *cx.now,
-            cx.clients,
-            index,
-            &secrets::redact(cx.commands, argv),
-            [us, request_bytes as u64, reply_bytes as u64].map(Some),
-        );
+        let cpu_us = if is_slow { measure_cpu(cx.metrics, cx.stats, cx.commands, id, *cx.clock_us, us) } else { 0 };
+        let values = [us, request_bytes as u64, reply_bytes as u64].map(Some);
+        let call = LoggedCall { id, argv: &secrets::redact(cx.commands, argv), values, cpu_us };
+        log_command(cx.metrics, config, *cx.now, cx.clients, index, &call);
     }
 }
 
-/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes. `argv`
-/// must have no secrets.
+/// The CPU time of a slow command that has ended at `end_us`, or 0 if that is not measured.
+#[cold]
+fn measure_cpu(
+    metrics: &mut Metrics,
+    stats: &mut Stats,
+    commands: &CommandTable,
+    id: CommandId,
+    end_us: u64,
+    us: u64,
+) -> u64 {
+    let cpu_us = metrics.off_cpu.measure_command(stats, end_us, us);
+    if cpu_us > 0 && off_cpu::is_mostly_off_cpu(us, cpu_us) {
+        let name = &commands.entry(id).full_name;
+        log::verbose(&format!("Slow command off-CPU: '{name}' took {us} us, but at most {cpu_us} us of CPU time"));
+    }
+    cpu_us
+}
+
+/// Adds a command to each log whose threshold it reaches.
 #[cold]
 pub(super) fn log_command(
     metrics: &mut Metrics,
@@ -122,8 +160,7 @@ pub(super) fn log_command(
     now: Now,
     clients: &Clients,
     index: ClientIndex,
-    argv: &[&[u8]],
-    values: [Option<u64>; 3],
+    call: &LoggedCall<'_>,
 ) {
     let Some(client) = clients.get_at(index) else { return };
     let application = client.rare().map(|rare| &rare.application).filter(|(addr, _)| !addr.is_empty());
@@ -137,16 +174,25 @@ pub(super) fn log_command(
     ];
     let args_max = config.slowlog_entry_max_argc.max(1) as usize;
     let arg_bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(0);
-    for ((kind, threshold, len_max), value) in kinds.into_iter().zip(values) {
+    for ((kind, threshold, len_max), value) in kinds.into_iter().zip(call.values) {
         let Some(value) = value else { continue };
-        metrics.commandlog.of(kind).add_if_over(threshold, len_max.max(0) as usize, value, || LogEntry {
+        if threshold < 0 || value < threshold as u64 || len_max <= 0 {
+            continue;
+        }
+        if kind == LogKind::Slow {
+            metrics.commandlog.slow_by_command.entry(call.id.0).or_default().add(value);
+        }
+        let entry = LogEntry {
             id: 0,
             time,
             value,
-            argv: commandlog::abridged(argv, args_max, arg_bytes_max),
+            cpu_us: call.cpu_us,
+            argv: commandlog::abridged(call.argv, args_max, arg_bytes_max),
+            argc: call.argv.len(),
             client_addr: addr.clone(),
             client_name: name.clone(),
-        });
+        };
+        metrics.commandlog.of(kind).add(entry, len_max as usize);
     }
 }
 

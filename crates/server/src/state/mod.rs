@@ -452,6 +452,7 @@ impl Server {
     pub fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
         let (flushes, known) = std::mem::take(&mut self.metrics.size_histograms);
         let mut histograms = if flushes == self.keyspace.flushes() { known } else { SizeHistograms::default() };
+        histograms.measures_memory = self.config.key_memory_histograms;
         step(&mut histograms, &self.keyspace);
         self.metrics.size_histograms = (self.keyspace.flushes(), histograms);
     }

@@ -105,7 +105,7 @@ fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     server.stats.reset();
     server.replication.reset_compression_stats();
-    server.metrics.commandlog.slow.reset_totals();
+    server.metrics.commandlog.reset_totals();
     server.keyspace.stats = Default::default();
     server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();

@@ -161,8 +161,8 @@ fn parse(server: &Server, argv: &[&[u8]]) -> Result<SessionOptions, CommandError
         if args.take_word("COUNT") {
             options.count = parse_bounded(&mut args, 1..=COUNT_MAX, "COUNT must be between 1 and 64")? as usize;
         } else if args.take_word("DURATION") {
-            let seconds = parse_bounded(&mut args, 1..=DURATION_MAX, "DURATION must be between 1 and 1000000")?;
-            options.duration_us = Some(seconds as u64 * 1_000_000);
+            let seconds = parse_bounded(&mut args, 0..=DURATION_MAX, "DURATION must be between 0 and 1000000")?;
+            options.duration_us = (seconds > 0).then_some(seconds as u64 * 1_000_000);
         } else if args.take_word("SAMPLE") {
             options.sample_ratio = parse_bounded(&mut args, 1..=i64::MAX, "SAMPLE ratio must be positive")? as u64;
         } else if args.take_word("SLOTS") {

@@ -10,6 +10,14 @@ use crate::commands::help;
 
 const COUNT_DEFAULT: i64 = 10;
 
+/// The number of fields in an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fields {
+    Six = 6,
+    /// With the number of arguments and the CPU time.
+    Eight = 8,
+}
+
 pub(super) const SLOWLOG: Command = Command {
     info: CommandInfo {
         name: "slowlog",
@@ -44,7 +52,10 @@ fn slowlog_get(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::subcommand_syntax("SLOWLOG", cx.argv[1]));
     }
     let count = cx.argv.get(2).copied();
-    write_entries(cx, LogKind::Slow, count)
+    // Some client libraries cannot skip the two newer fields, so an older `redis-version` omits them.
+    let version: Vec<u32> = cx.server.redis_version().split('.').filter_map(|part| part.parse().ok()).collect();
+    let fields = if version[..] >= [8, 10][..] { Fields::Eight } else { Fields::Six };
+    write_entries(cx, LogKind::Slow, count, fields)
 }
 
 const SLOWLOG_HELP: Command = Command {
@@ -69,7 +80,8 @@ fn slowlog_help(cx: &mut ServerContext<'_>) -> CommandResult {
                 "GET [<count>]",
                 &[
                     "Returns the latest entries (default: 10, -1: all). Each has an ID, a timestamp, the duration",
-                    "in microseconds, the arguments, the client address and the client name.",
+                    "in microseconds, the arguments, the client address, the client name, the number of arguments",
+                    "and the CPU time in microseconds (0 if it was not measured).",
                 ],
             ),
             ("LEN", &["Counts the entries of the slow log."]),
@@ -152,7 +164,7 @@ const COMMANDLOG_GET: Command = Command {
 };
 fn commandlog_get(cx: &mut ServerContext<'_>) -> CommandResult {
     let kind = kind_of(cx.argv[3])?;
-    write_entries(cx, kind, Some(cx.argv[2]))
+    write_entries(cx, kind, Some(cx.argv[2]), Fields::Six)
 }
 
 const COMMANDLOG_HELP: Command = Command {
@@ -242,7 +254,7 @@ fn kind_of(word: &[u8]) -> Result<LogKind, CommandError> {
     }
 }
 
-fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>) -> CommandResult {
+fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>, fields: Fields) -> CommandResult {
     let count = match count {
         None => COUNT_DEFAULT,
         Some(word) => number::parse_i64(word)
@@ -253,7 +265,7 @@ fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>
     let count = if count < 0 { entries.len() } else { entries.len().min(count as usize) };
     cx.reply.array(count);
     for entry in entries.take(count) {
-        cx.reply.array(6);
+        cx.reply.array(fields as usize);
         cx.reply.int(entry.id as i64);
         cx.reply.int(entry.time);
         cx.reply.int(entry.value as i64);
@@ -263,6 +275,10 @@ fn write_entries(cx: &mut ServerContext<'_>, kind: LogKind, count: Option<&[u8]>
         }
         cx.reply.bulk(entry.client_addr.as_bytes());
         cx.reply.bulk(&entry.client_name);
+        if fields == Fields::Eight {
+            cx.reply.int(entry.argc as i64);
+            cx.reply.int(entry.cpu_us as i64);
+        }
     }
     Ok(Outcome::Done)
 }

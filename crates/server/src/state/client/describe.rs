@@ -40,6 +40,8 @@ pub fn describe(server: &Server, client: &Client) -> String {
     let buffer = client.out.len() - list_bytes;
     let list_bytes = client.out.unwritten_bytes_min().saturating_add((list_bytes + client.detached_bytes()) as u64);
     let list = if list_bytes > 0 { client.out.piece_count() + 1 } else { 0 };
+    let shared = client.out.shared_bytes();
+    let unshared = shared.saturating_sub(client.out.borrowed_bytes());
     let queued =
         client.flags.has(ClientFlags::MULTI).then(|| client.multi.as_ref().map_or(0, |multi| multi.queue.len()));
     let command = client.last_command.map_or("NULL", |id| server.commands.entry(id).full_name.as_str());
@@ -47,8 +49,9 @@ pub fn describe(server: &Server, client: &Client) -> String {
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} \
          ssub={shard_channels} multi={} watch={} qbuf={query} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} \
-         obl={buffer} oll={list} omem={list_bytes} tot-mem={} events={} cmd={command} user={} redir={} resp={} \
-         lib-name={} lib-ver={} io-thread={} tot-net-in={} tot-net-out={} tot-cmds={}",
+         obl={buffer} oll={list} omem={list_bytes} omem-shared={shared} omem-unshared={unshared} tot-mem={} \
+         events={} cmd={command} user={} redir={} resp={} lib-name={} lib-ver={} io-thread={} tot-net-in={} \
+         tot-net-out={} tot-cmds={} read-events={} avg-pipeline-len-sum={} avg-pipeline-len-cnt={}",
         client.id.0,
         client.addr,
         client.laddr,
@@ -76,5 +79,8 @@ pub fn describe(server: &Server, client: &Client) -> String {
         client.net_input_bytes,
         client.net_output_bytes,
         client.commands_processed,
+        client.read_events,
+        client.pipelined_requests,
+        client.pipelines,
     )
 }

@@ -231,6 +231,11 @@ pub struct Client {
     pub net_input_bytes: u64,
     pub net_output_bytes: u64,
     pub commands_processed: u64,
+    /// The reads from the client's socket.
+    pub read_events: u64,
+    /// The time slices in which requests of the client were executed, and the number of those requests.
+    pub pipelines: u64,
+    pub pipelined_requests: u64,
     /// Messages that arrived while the client's transaction ran. They are sent after the whole reply of EXEC.
     pub deferred: Option<Box<Output>>,
     /// The length in bytes of the running request, and the total length of its arguments alone. Set only while CLIENT

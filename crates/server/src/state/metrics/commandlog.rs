@@ -1,6 +1,6 @@
 //! SLOWLOG and COMMANDLOG: the latest commands that took long, or whose request or reply was large.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::Table;
 use crate::storage::alloc::good_size;
@@ -21,7 +21,11 @@ pub struct LogEntry {
     pub time: i64,
     /// The duration in microseconds or the size in bytes, depending on the kind of log.
     pub value: u64,
+    /// An upper bound for the command's CPU time, or 0 if that was not measured.
+    pub cpu_us: u64,
     pub argv: Vec<Vec<u8>>,
+    /// The number of arguments before they were abridged.
+    pub argc: usize,
     pub client_addr: String,
     pub client_name: Vec<u8>,
 }
@@ -50,6 +54,16 @@ pub struct CommandLog {
     pub slow: Log,
     pub(crate) large_request: Log,
     pub(crate) large_reply: Log,
+    /// The totals of the slow log for each command that it has recorded, by the command's number.
+    pub(crate) slow_by_command: BTreeMap<u16, Totals>,
+}
+
+impl Totals {
+    pub(crate) fn add(&mut self, value: u64) {
+        self.count += 1;
+        self.sum = self.sum.saturating_add(value);
+        self.max = self.max.max(value);
+    }
 }
 
 impl LogEntry {
@@ -66,6 +80,12 @@ impl CommandLog {
         self.slow.bytes + self.large_request.bytes + self.large_reply.bytes
     }
 
+    /// Resets the counters of slow commands, but keeps the entries.
+    pub fn reset_totals(&mut self) {
+        self.slow.totals = Totals::default();
+        self.slow_by_command.clear();
+    }
+
     /// The log of this kind.
     pub fn of(&mut self, kind: LogKind) -> &mut Log {
         match kind {
@@ -77,19 +97,10 @@ impl CommandLog {
 }
 
 impl Log {
-    /// Resets the counters, but keeps the entries.
-    pub fn reset_totals(&mut self) {
-        self.totals = Default::default();
-    }
-
-    /// Logs a command if its value reaches the threshold (negative: never), keeping at most `len_max`.
-    pub(crate) fn add_if_over(&mut self, threshold: i64, len_max: usize, value: u64, entry: impl FnOnce() -> LogEntry) {
-        if threshold < 0 || value < threshold as u64 || len_max == 0 {
-            return;
-        }
-        let Totals { count, sum, max } = self.totals;
-        self.totals = Totals { count: count + 1, sum: sum.saturating_add(value), max: max.max(value) };
-        let entry = LogEntry { id: self.next_id, value, ..entry() };
+    /// Logs a command under the next ID, and keeps at most `len_max` entries.
+    pub(crate) fn add(&mut self, entry: LogEntry, len_max: usize) {
+        self.totals.add(entry.value);
+        let entry = LogEntry { id: self.next_id, ..entry };
         self.bytes += entry.memory_bytes();
         self.entries.push_front(entry);
         self.next_id += 1;

@@ -41,6 +41,7 @@ enum Writer {
     History(fn(&History, &mut String)),
     Hotkeys,
     KeySizes,
+    Streams,
 }
 
 /// Which INFO requests include a section, besides those that name it explicitly.
@@ -78,6 +79,7 @@ const SECTIONS: &[Section] = &[
     ("sentinel", "Sentinel", Shown::Default, Writer::Reads(write_sentinel)),
     ("keyspace", "Keyspace", Shown::Default, Writer::Reads(write_keyspace)),
     ("keysizes", "Keysizes", Shown::All, Writer::KeySizes),
+    ("streams", "Streams", Shown::All, Writer::Streams),
     ("history_5m", "History_5m", Shown::Named, Writer::History(history::write_minutes)),
     ("history_1h", "History_1h", Shown::Named, Writer::History(history::write_hour)),
     ("debug", "Debug", Shown::Named, Writer::Reads(write_debug)),
@@ -128,8 +130,13 @@ pub fn text_for(server: &mut Server, reader: Option<ClientId>, wanted: &[&[u8]])
             }
             Writer::KeySizes => {
                 server.with_size_histograms(crate::keyspace::SizeHistograms::request);
-                text.push_str(&server.metrics.size_histograms.1.text());
+                text.push_str(&server.metrics.size_histograms.1.sizes_text());
             }
+            Writer::Streams if server.config.stream_stats => {
+                server.with_size_histograms(crate::keyspace::SizeHistograms::request);
+                text.push_str(&server.metrics.size_histograms.1.groups_text());
+            }
+            Writer::Streams => {}
             Writer::Hotkeys => {
                 let user = reader.and_then(|id| server.acl.user(&server.clients.get(id)?.user));
                 let may_see = |db: DbIndex, key: &[u8], is_truncated| {
@@ -692,6 +699,9 @@ fn write_stats(server: &Server, out: &mut String) {
         "avg_pipeline_length_cnt": stats.input_slices;
         "avg_pipeline_length": format_args!("{:.2}", ratio(stats.input_requests as usize, stats.input_slices as usize));
         "hash_templates": template::totals().0;
+        "hash_template_keys": template::owner_count();
+        "slow_command_off_cpu_events": stats.slow_command_off_cpu_events;
+        "eventloop_off_cpu_events": stats.eventloop_off_cpu_events;
         "slowlog_commands_count": slow.count;
         "slowlog_commands_time_ms_max": format_args!("{:.2}", slow.max as f64 / 1000.0);
         "slowlog_commands_time_ms_sum": format_args!("{:.2}", slow.sum as f64 / 1000.0);
@@ -787,7 +797,7 @@ fn write_search(server: &Server, out: &mut String) {
 }
 
 fn write_commandstats(server: &Server, out: &mut String) {
-    for (_, entry) in server.commands.iter() {
+    for (id, entry) in server.commands.iter() {
         let stats = &entry.stats;
         if stats.calls + stats.rejected_calls + stats.failed_calls == 0 {
             continue;
@@ -795,9 +805,17 @@ fn write_commandstats(server: &Server, out: &mut String) {
         let per_call = if stats.calls == 0 { 0.0 } else { stats.usec as f64 / stats.calls as f64 };
         let _ = write!(
             out,
-            "cmdstat_{}:calls={},usec={},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}\r\n",
+            "cmdstat_{}:calls={},usec={},usec_per_call={per_call:.2},rejected_calls={},failed_calls={}",
             entry.full_name, stats.calls, stats.usec, stats.rejected_calls, stats.failed_calls
         );
+        if let Some(slow) = server.metrics.commandlog.slow_by_command.get(&id.0) {
+            let count = slow.count;
+            let sum_ms = slow.sum as f64 / 1000.0;
+            let max_ms = slow.max as f64 / 1000.0;
+            let _ =
+                write!(out, ",slowlog_count={count},slowlog_time_ms_sum={sum_ms:.2},slowlog_time_ms_max={max_ms:.2}");
+        }
+        out.push_str("\r\n");
     }
 }
 

@@ -9,6 +9,7 @@ pub mod hotkey_windows;
 pub mod hotkeys;
 pub mod info;
 mod latency;
+pub(crate) mod off_cpu;
 pub(crate) mod process_sample;
 pub(super) mod replication_info;
 pub(crate) mod slot_stats;
@@ -27,6 +28,7 @@ pub struct Metrics {
     pub commandlog: commandlog::CommandLog,
     pub(crate) history: Option<Box<history::History>>,
     pub latency: latency::Latency,
+    pub off_cpu: off_cpu::OffCpu,
     /// The most heavily used keys.
     pub hotkeys: hotkeys::HotKeys,
     /// Resource usage per slot.
@@ -42,6 +44,7 @@ impl Metrics {
             commandlog: Default::default(),
             history: None,
             latency: Default::default(),
+            off_cpu: Default::default(),
             hotkeys: hotkeys::HotKeys::new(seed),
             slot_stats: Default::default(),
             size_histograms: Default::default(),

@@ -144,6 +144,9 @@ pub struct Stats {
     pub eventloop_duration_cron_sum_us: u64,
     pub eventloop_duration_max_us: u64,
     pub eventloop_cmd_per_cycle_max: u64,
+    /// The slow commands and turns that have mostly waited (`off_cpu`).
+    pub(crate) slow_command_off_cpu_events: u64,
+    pub(crate) eventloop_off_cpu_events: u64,
     pub(crate) peak_memory: usize,
     pub stalls: Stalls,
     pub ops_rate: Rate,
