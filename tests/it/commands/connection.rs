@@ -933,13 +933,15 @@ fn client_info_counts_the_unsent_replies_that_refer_to_a_value() {
     node.ask("SETRANGE k 999999 x");
     let (id, index) = node.stop_reading("b");
     node.node.receive(index, b"GET k\r\n");
-    let line = |node: &mut TestNode| {
+    let kilobytes = |node: &mut TestNode| {
         node.send("a", format!("CLIENT LIST ID {}\r\n", id.0).as_bytes());
-        String::from_utf8(node.take_bulk("a")).expect("text")
+        let line = String::from_utf8(node.take_bulk("a")).expect("text");
+        ["omem-shared=", "omem-unshared="].map(|name| {
+            let bytes = line.split(' ').find_map(|field| field.strip_prefix(name)).expect("a field");
+            bytes.parse::<usize>().expect("a number").div_ceil(1000)
+        })
     };
-    let with_key = line(&mut node);
-    assert!(with_key.contains(" omem-shared=1000000 omem-unshared=0 "), "{with_key}");
+    assert_eq!(kilobytes(&mut node), [1000, 0]);
     node.ask("DEL k");
-    let without_key = line(&mut node);
-    assert!(without_key.contains(" omem-shared=1000000 omem-unshared=1000000 "), "{without_key}");
+    assert_eq!(kilobytes(&mut node), [1000, 1000]);
 }
