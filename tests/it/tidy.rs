@@ -363,8 +363,9 @@ fn the_directive_table_marks_exactly_the_unused_directives() {
     let mut readers = String::new();
     for (name, text) in sources().iter().filter(|(name, _)| !is_test_file(name)) {
         match name.as_str() {
-            // Their functions call the configuration `self`.
+            // Their functions call the configuration `self` or `changes.running`.
             "src/config/mod.rs" | "src/config/bus.rs" => readers += &joined(text).replace("self.", "config."),
+            "src/config/rewrite_plan.rs" => readers += &joined(text).replace("changes.running.", "config."),
             // DEBUG shows what lists would be like.
             "src/commands/server/debug.rs" => {}
             name if name.starts_with("src/config/") => {}
