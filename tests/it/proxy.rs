@@ -354,7 +354,7 @@ fn the_slow_log_names_the_application() {
     let logs = cluster.nodes.iter_mut().map(|node| node.ask("SLOWLOG GET -1")).collect::<String>();
     for key in ["a", "b", "c"] {
         let (_, rest) = logs.split_once(&format!("[SET {key} 1] ")).expect(&logs);
-        assert!(rest.split(']').next().is_some_and(|client| client.ends_with(" shop")), "{logs}");
+        assert_eq!(rest.split(' ').nth(1), Some("shop"), "{logs}");
     }
 }
 

@@ -498,6 +498,7 @@ fn sessions_count_hot_keys() {
         > HOTKEYS START METRICS 1 CPU COUNT 65
         (error) ERR COUNT must be between 1 and 64
         > HOTKEYS START METRICS 1 CPU DURATION -1
+        !reference differs: before Redis 8.12, the minimum is 1
         (error) ERR DURATION must be between 0 and 1000000
         > HOTKEYS START METRICS 1 CPU SAMPLE 0
         (error) ERR SAMPLE ratio must be positive
