@@ -200,14 +200,20 @@ impl TestNode {
 
     /// Makes the node a replica, and plays a master that completes the handshake and then sends these bytes.
     pub fn replicate_script(&mut self, script: &[&[u8]]) {
+        self.replicate_from(1, "+OK", script);
+    }
+
+    /// Like `replicate_script`, for a master at `port` that gives `version_reply` to `REPLCONF version`.
+    pub fn replicate_from(&mut self, port: u16, version_reply: &str, script: &[&[u8]]) {
         self.links = Some(Vec::new());
-        self.ask("REPLICAOF 127.0.0.1 1");
+        self.ask(&format!("REPLICAOF 127.0.0.1 {port}"));
         self.advance_ms(100);
         let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
         let link = self.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
         let ip = std::net::Ipv4Addr::LOCALHOST.into();
         self.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
-        for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..]].iter().chain(script) {
+        let handshake = format!("+OK\r\n+OK\r\n{version_reply}\r\n");
+        for bytes in [b"+PONG\r\n", handshake.as_bytes()].iter().chain(script) {
             self.node.link_received(link, bytes);
             (0..30).for_each(|_| self.advance_ms(10));
         }

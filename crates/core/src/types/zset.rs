@@ -101,15 +101,16 @@ impl<'a> ZsetRef<'a> {
                     Bound::Included(max) => score <= max,
                     Bound::Excluded(max) => score < max,
                 };
-                self.packed_range(|_, score| below(score), |_, score| within(score))
+                first_run(self.iter().map(|(_, score)| score), below, |score| !within(score))
             }
             ZsetRef::Tree(zset) => to_usize(zset.tree().score_range(min, max)),
         }
     }
 
-    /// The ranks of the members between the bounds in byte order; the result is meaningful only if all scores are
-    /// equal.
-    pub fn lex_range(self, min: LexBound<'_>, max: LexBound<'_>) -> Range<usize> {
+    /// The ranks of the members between the bounds in byte order. The result is meaningful only if all scores are
+    /// equal. Otherwise it depends on the encoding, and a packed sorted set yields what a listpack does in Redis and
+    /// Valkey: the first run of members that a walk in `direction` finds.
+    pub fn lex_range(self, min: LexBound<'_>, max: LexBound<'_>, direction: Direction) -> Range<usize> {
         let below = |member: &[u8]| match min {
             LexBound::Min => false,
             LexBound::Max => true,
@@ -123,31 +124,30 @@ impl<'a> ZsetRef<'a> {
             LexBound::Excluded(max) => member < max,
         };
         match self {
-            ZsetRef::Packed(_) => self.packed_range(|member, _| below(member), |member, _| within(member)),
+            ZsetRef::Packed(_) => {
+                let is_below = |member: Element<'_>| below(member.as_bytes(&mut itoa::Buffer::new()));
+                let is_above = |member: Element<'_>| !within(member.as_bytes(&mut itoa::Buffer::new()));
+                let len = self.len();
+                let first = self.nth(0).map(|(member, _)| member);
+                let last = self.nth(len.saturating_sub(1)).map(|(member, _)| member);
+                if first.is_none_or(is_above) || last.is_none_or(is_below) {
+                    return 0..0;
+                }
+                let members = self.range(0..len, direction).map(|(member, _)| member);
+                match direction {
+                    Direction::Forward => first_run(members, is_below, is_above),
+                    Direction::Backward => {
+                        let run = first_run(members, is_above, is_below);
+                        len - run.end..len - run.start
+                    }
+                }
+            }
             ZsetRef::Tree(zset) => {
                 let start = zset.tree().partition_point(|_, member| below(member));
                 let end = zset.tree().partition_point(|_, member| within(member));
                 to_usize(start..end.max(start))
             }
         }
-    }
-
-    /// The range of ranks that starts at the first member for which `below` is false, and ends before the next member
-    /// for which `within` is false.
-    fn packed_range(self, below: impl Fn(&[u8], f64) -> bool, within: impl Fn(&[u8], f64) -> bool) -> Range<usize> {
-        let mut start = 0;
-        let mut end = 0;
-        let mut digits = itoa::Buffer::new();
-        for (member, score) in self.range(0..self.len(), Direction::Forward) {
-            let text = member.as_bytes(&mut digits);
-            if below(text, score) {
-                start += 1;
-            } else if !within(text, score) {
-                break;
-            }
-            end += 1;
-        }
-        start..end.max(start)
     }
 
     /// The members of these ranks with their scores.
@@ -184,6 +184,24 @@ impl<'a> ZsetRef<'a> {
             ZsetRef::Tree(zset) => zset.tree().select(rank as u64).map(|(score, member)| (Element::Str(member), score)),
         }
     }
+}
+
+/// The positions from the first item that is not before a range, up to the next item that is after it.
+fn first_run<T: Copy>(
+    items: impl Iterator<Item = T>,
+    is_before: impl Fn(T) -> bool,
+    is_after: impl Fn(T) -> bool,
+) -> Range<usize> {
+    let mut run = 0..0;
+    for item in items {
+        if run.is_empty() && is_before(item) {
+            run.start += 1;
+        } else if is_after(item) {
+            break;
+        }
+        run.end += 1;
+    }
+    run
 }
 
 /// In which order members are returned.

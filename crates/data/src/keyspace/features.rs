@@ -24,6 +24,14 @@ impl Keyspace {
         self.policy.on_due == OnDue::Ignore && !self.features.is_import
     }
 
+    /// Whether the running command has the result that it had up to Russet 0.9, which differs from Redis's for SMOVE,
+    /// SUNIONSTORE and COPY. That holds for every replayed command that is not known to originate from Redis. Later
+    /// releases propagate these commands so that both results lead to the same data.
+    pub fn uses_legacy_results(&self) -> bool {
+        let is_from_redis = self.policy.replays_redis.unwrap_or(self.policy.replays_redis_8_json);
+        self.is_replaying() && !is_from_redis
+    }
+
     /// The names of the features of Redis 8.12 that a snapshot would contain, as its header lists them.
     pub fn redis_8_12_features(&self) -> Vec<&'static str> {
         let features = [

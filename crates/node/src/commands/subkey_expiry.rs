@@ -9,14 +9,15 @@ use crate::state::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;
 use crate::types::{Expiries, Lookup, hash, subkey};
 
+/// The latest expiry time that a client may set, in milliseconds since the epoch.
+const CLIENT_EXPIRE_AT_MAX: i64 = (1 << 46) - 1;
+
 /// The subkeys of one type, and the names of their commands and events.
 pub(super) struct Subkeys {
     type_: Type,
     /// The word that precedes their count.
     keyword: &'static str,
     not_positive: &'static str,
-    /// The latest expiry time that a client may set, in milliseconds since the epoch.
-    expire_at_max: i64,
     expire_command: &'static [u8],
     remove_command: &'static [u8],
     /// The events for a new expiry, a removed expiry, and a removed subkey.
@@ -27,7 +28,6 @@ pub(super) const FIELDS: Subkeys = Subkeys {
     type_: Type::Hash,
     keyword: "FIELDS",
     not_positive: "Number of fields must be a positive integer",
-    expire_at_max: (1 << 46) - 1,
     expire_command: b"HPEXPIREAT",
     remove_command: b"HDEL",
     events: ["hexpire", "hpersist", "hdel"],
@@ -37,7 +37,6 @@ pub(super) const MEMBERS: Subkeys = Subkeys {
     type_: Type::Set,
     keyword: "MEMBERS",
     not_positive: "Number of members must be a positive integer",
-    expire_at_max: hash::EXPIRE_AT_MAX,
     expire_command: b"SPEXPIREAT",
     remove_command: b"SREM",
     events: ["sexpire", "spersist", "srem"],
@@ -66,6 +65,18 @@ impl TimeUnit {
         let units: [(&[u8], TimeUnit); 4] =
             [(b"EX", SECONDS), (b"PX", MILLISECONDS), (b"EXAT", SECONDS_AT), (b"PXAT", MILLISECONDS_AT)];
         units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
+    }
+
+    /// Parses a time argument into milliseconds since the epoch. A master may allow later times than this server does.
+    pub(super) fn parse(self, cx: &mut DataContext<'_>, arg: &[u8], name: &'static str) -> Result<i64, CommandError> {
+        let time = context::integer(arg)?;
+        if time < 0 {
+            return Err(CommandError::err("invalid expire time, must be >= 0"));
+        }
+        let base = if self.is_absolute { 0 } else { cx.now.0 };
+        let at = time.checked_mul(self.ms).and_then(|ms| ms.checked_add(base));
+        let at = at.filter(|&at| at <= CLIENT_EXPIRE_AT_MAX || cx.is_repeated());
+        at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
     }
 
     /// Whether `time` is a number that names a time after `now`. Any other deletes at once, or is an error.
@@ -125,24 +136,6 @@ pub(super) fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
 }
 
 impl Subkeys {
-    /// Parses a time argument into milliseconds since the epoch. A master may allow later times than this server does.
-    pub(super) fn parse_time(
-        &self,
-        cx: &mut DataContext<'_>,
-        unit: TimeUnit,
-        arg: &[u8],
-        name: &'static str,
-    ) -> Result<i64, CommandError> {
-        let time = context::integer(arg)?;
-        if time < 0 {
-            return Err(CommandError::err("invalid expire time, must be >= 0"));
-        }
-        let base = if unit.is_absolute { 0 } else { cx.now.0 };
-        let at = time.checked_mul(unit.ms).and_then(|ms| ms.checked_add(base));
-        let at = at.filter(|&at| at <= self.expire_at_max || cx.is_repeated());
-        at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
-    }
-
     /// Parses the keyword, a count and that many names, from argument `at` to the end of the request. A count above
     /// `most` gets the same error as a count below one.
     pub(super) fn parse<'a>(

@@ -209,6 +209,8 @@ pub struct Master {
     /// Whether a clean EOF on this link proves that this replica has all acknowledged writes (see
     /// `service::replication::in_sync`).
     pub proves_sync: bool,
+    /// Whether the last handshake has shown that the master runs Redis, and neither Valkey nor Russet.
+    pub is_redis: bool,
     /// Whether the link ended with a clean EOF. Meaningful only while `has_ended` is set.
     pub has_eof: bool,
     /// Whether the last established link ended with a clean EOF that proves this replica has all acknowledged writes.
@@ -274,6 +276,7 @@ impl Master {
             is_nearly_ready: false,
             loads_directly: false,
             proves_sync: false,
+            is_redis: false,
             has_eof: false,
             has_complete_stream: false,
             ack_link: AckLink::default(),

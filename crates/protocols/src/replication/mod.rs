@@ -135,6 +135,9 @@ pub struct Replication {
     pub has_diverged: bool,
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,
+    /// Whether the master's stream may contain writes that Redis has executed. The stream of a Russet master does if
+    /// that master forwards Redis's stream, or has replaced Redis in a failover. Only a full sync resets it.
+    pub has_redis_writes: bool,
     /// The number of connections to masters that have been attempted.
     pub links_made: u64,
     /// The replication offset that corresponds to propagation offset zero. Client writes are tracked by propagation
@@ -195,6 +198,7 @@ impl Replication {
             is_applying: false,
             has_diverged: false,
             has_failed_command: false,
+            has_redis_writes: false,
             links_made: 0,
             base: 0,
             restored_db: None,

@@ -10,7 +10,7 @@ use crate::keyspace::{Keyspace, OnExisting, indexes};
 use crate::persistence::aof::{Aof, AofState, CommandBatch, FileToLoad, Manifest, path_of};
 use crate::persistence::claims::Claimant;
 use crate::persistence::last_run::LastRun;
-use crate::persistence::rdb::{LoadError, LoadReport, REDIS_8_STREAM};
+use crate::persistence::rdb::{LoadError, LoadReport, REDIS_8_STREAM, REDIS_STREAM};
 use crate::persistence::{Loaded, LoadedAside, LoadedFrom, Persistence};
 use crate::search::Budget;
 use crate::service::PersistenceContext;
@@ -186,6 +186,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 let is_redis_8 =
                     state.from == LoadedFrom::Master && !report.has_aux(BEGAN_EMPTY) && !report.predates_redis_8();
                 keyspace.policy.replays_redis_8_json = is_redis_8 || report.has_aux(REDIS_8_STREAM);
+                let has_redis_master = server.replication.master.as_ref().is_some_and(|master| master.is_redis);
+                server.replication.has_redis_writes = has_redis_master || report.has_aux(REDIS_STREAM);
                 let check = |keyspace: &mut Keyspace| super::pinned::check_loaded(keyspace, report.pinned);
                 let checked = match &mut state.aside {
                     Some(aside) => keyspace.fill_aside(&mut aside.dbs, check),
@@ -252,7 +254,9 @@ fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), L
     let dirty = server.keyspace.dirty;
     let enabled = std::mem::take(&mut server.propagation.enabled);
     let file = batch.file.clone();
+    server.keyspace.policy.replays_redis = Some(batch.is_from_redis);
     let result = batch.visit_with_long(STEP_COMMANDS, |argv, bigs| repeat(server, index, argv, bigs, &file));
+    server.keyspace.policy.replays_redis = None;
     server.propagation.enabled = enabled;
     server.keyspace.dirty = dirty;
     let db = server.clients.remove(id).map_or(db, |client| client.db);

@@ -28,7 +28,7 @@ use crate::persistence::claims::lock_file::DeferredClaim;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::last_run::{SAVE_NUMBER_FIELD, SaveNumber};
 use crate::persistence::rdb::encode::{Compression, Form};
-use crate::persistence::rdb::{AccessNote, ByteSink, FileSink, REDIS_8_STREAM, RdbOptions, RdbWriter};
+use crate::persistence::rdb::{AccessNote, ByteSink, FileSink, REDIS_8_STREAM, REDIS_STREAM, RdbOptions, RdbWriter};
 use crate::persistence::{Pace, Persistence, PieceSink, Purpose, Running, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::replication::Sharing;
 use crate::service::PersistenceContext;
@@ -351,6 +351,9 @@ fn aux_fields(server: &Server, is_aof_base: bool) -> Vec<(&'static str, Vec<u8>)
     // A replica records that its stream originates from Redis 8, whose JSON writes are replayed by different rules.
     if server.is_replica() && server.keyspace.policy.replays_redis_8_json {
         aux.push((REDIS_8_STREAM, number(1)));
+    }
+    if server.is_replica() && server.replication.has_redis_writes {
+        aux.push((REDIS_STREAM, number(1)));
     }
     // This field is present only if the dataset uses features of Redis 8.12.
     aux.extend(crate::persistence::rdb::features_field(&server.keyspace));

@@ -18,8 +18,6 @@ fn a_blessing_follows_the_key_until_it_is_deleted() {
             (int) 0
             > SET k {long} EX 100
             OK
-            > COPY other k REPLACE
-            (int) 1
             > RENAME k {long}
             OK
             > RENAME {long} renamed
@@ -39,6 +37,36 @@ fn a_blessing_follows_the_key_until_it_is_deleted() {
             > BLESS GET other
             []"
         ),
+    );
+}
+
+#[test]
+fn a_copy_has_the_blessing_of_its_source() {
+    check(
+        &[],
+        "
+        > MSET blessed v plain v
+        OK
+        > BLESS SET blessed NO-EVICT
+        (int) 1
+        > COPY blessed copy
+        (int) 1
+        > BLESS GET copy
+        [NO-EVICT]
+        > COPY plain copy
+        (int) 0
+        > BLESS GET copy
+        [NO-EVICT]
+        > COPY plain copy REPLACE
+        (int) 1
+        > BLESS GET copy
+        []
+        > COPY blessed copy DB 1
+        (int) 1
+        > SELECT 1
+        OK
+        > BLESS GET copy
+        [NO-EVICT]",
     );
 }
 

@@ -57,7 +57,7 @@ fn stored_results_and_moved_members_keep_their_expiries() {
         > SUNIONSTORE d one two
         (int) 3
         > STTL d MEMBERS 3 a b c
-        [(int) 20 (int) -1 (int) 10]
+        [(int) 20 (int) 10 (int) 10]
         > SINTERSTORE d one two
         (int) 2
         > STTL d MEMBERS 2 a b
@@ -66,6 +66,54 @@ fn stored_results_and_moved_members_keep_their_expiries() {
         (int) 1
         > STTL other MEMBERS 1 c
         [(int) 10]",
+    );
+}
+
+#[test]
+fn smove_replaces_the_expiry_in_the_destination() {
+    check(
+        &[("notify-keyspace-events", "Ks")],
+        "
+        > SADDEX from EX 10 MEMBERS 2 expiring new
+        (int) 1
+        > SADD from lasting plain
+        (int) 2
+        > SADDEX to EX 20 MEMBERS 1 lasting
+        (int) 1
+        > SADD to expiring plain
+        (int) 2
+        s> SUBSCRIBE __keyspace@0__:to
+        [subscribe __keyspace@0__:to (int) 1]
+        > SMOVE from to plain
+        (int) 1
+        > SMOVE from to expiring
+        (int) 1
+        < s [message __keyspace@0__:to sexpire]
+        > SMOVE from to lasting
+        (int) 1
+        < s [message __keyspace@0__:to spersist]
+        > SMOVE from to new
+        (int) 1
+        < s [message __keyspace@0__:to sadd]
+        < s [message __keyspace@0__:to sexpire]
+        > STTL to MEMBERS 4 plain expiring lasting new
+        [(int) -1 (int) 10 (int) -1 (int) 10]",
+    );
+}
+
+#[test]
+fn the_expiry_of_a_member_has_the_limit_of_a_field() {
+    check(
+        &[],
+        "
+        > SADDEX s PXAT 70368744177663 MEMBERS 1 m
+        (int) 1
+        > SADDEX s PXAT 70368744177664 MEMBERS 1 m
+        (error) ERR invalid expire time in 'saddex' command
+        > SPEXPIREAT s 70368744177664 MEMBERS 1 m
+        (error) ERR invalid expire time in 'spexpireat' command
+        > SEXPIRE s 70368744178 MEMBERS 1 m
+        (error) ERR invalid expire time in 'sexpire' command",
     );
 }
 

@@ -1,10 +1,11 @@
-//! What Redis 8.12 and Valkey 9.2 added. No reference server has it, so the transcripts run in-process only.
+//! What Redis 8.12 and Valkey 9.2 added. The packaged reference servers lack it, so the transcripts run in-process only.
 
 mod bless;
 mod files;
 mod introspection;
 mod members;
 mod others;
+mod replay;
 mod roles;
 
 pub use files::{VALUES, file_with_commands, zstd_file};

@@ -189,3 +189,48 @@ fn in_import_mode_only_the_source_sees_expired_keys() {
         (int) 0",
     );
 }
+
+#[test]
+fn the_condition_of_zmovemember_may_follow_the_members() {
+    check(
+        &[],
+        "
+        > ZADD from 1 a 2 b 3 NX
+        (int) 3
+        > ZADD to 9 b
+        (int) 1
+        > ZMOVEMEMBER from to MEMBERS 2 a b NX
+        [[a 1]]
+        > ZMOVEMEMBER from to MEMBERS 2 b NX xx
+        [[b 2]]
+        > ZMOVEMEMBER from to XX MEMBERS 1 a NX
+        (error) ERR XX and NX options at the same time are not compatible
+        > ZMOVEMEMBER from to NX MEMBERS 1 a NX
+        (error) ERR syntax error
+        > ZMOVEMEMBER from to NX XX MEMBERS
+        (error) ERR syntax error
+        > ZMOVEMEMBER from to MEMBERS 2 a
+        (error) ERR The `num-members` parameter must match the number of arguments",
+    );
+}
+
+#[test]
+fn a_lex_range_over_several_scores_is_the_first_run_of_a_small_sorted_set() {
+    crate::runner::check(
+        "
+        > ZADD z 0 d 1 a 2 x 3 e
+        (int) 4
+        > ZRANGEBYLEX z [c [f
+        [d a]
+        > ZREVRANGEBYLEX z [f [c
+        [e x]
+        > ZRANGEBYLEX z [w +
+        []
+        > ZRANGEBYLEX z - [b
+        []
+        > ZREMRANGEBYLEX z [c [f
+        (int) 2
+        > ZRANGE z 0 -1
+        [x e]",
+    );
+}

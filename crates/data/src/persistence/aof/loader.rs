@@ -17,7 +17,7 @@ use crate::base::disk::{Disk, reason};
 use crate::base::log;
 use crate::persistence::load::{LoadSource, Loaded, RdbSource};
 use crate::persistence::rdb;
-use crate::persistence::rdb::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader, Reader};
+use crate::persistence::rdb::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, REDIS_STREAM, RdbLoader, Reader};
 use crate::persistence::workers::Workers;
 
 use super::checksum::SharedChecksum;
@@ -34,6 +34,8 @@ pub struct FileToLoad {
     pub(crate) path: PathBuf,
     /// Whether this is the base file.
     pub is_base: bool,
+    /// Whether the manifest records the file's start offset, as Redis does since 8.2.
+    has_start_offset: bool,
 }
 
 impl FileToLoad {
@@ -51,7 +53,7 @@ impl FileToLoad {
         let bytes = disk.size(path).map_err(|error| {
             LoadError::Aof(format!("Unable to obtain the AOF file {name} length. stat: {}", reason(&error)))
         })?;
-        Ok((FileToLoad { name: name.into(), path: path.to_owned(), is_base }, bytes))
+        Ok((FileToLoad { name: name.into(), path: path.to_owned(), is_base, has_start_offset: false }, bytes))
     }
 
     /// The file's name, with the name of its directory.
@@ -73,8 +75,9 @@ impl FileToLoad {
         let mut total = 0;
         for file in manifest.files() {
             let is_base = manifest.base.as_ref() == Some(file);
+            let (start_offset, _) = file.offsets;
             let (file, bytes) = FileToLoad::find(disk, &file.name, &path(&file.name), is_base)?;
-            files.push(file);
+            files.push(FileToLoad { has_start_offset: start_offset.is_some(), ..file });
             total += bytes;
         }
         Ok((files, total))
@@ -141,6 +144,8 @@ pub struct AofSource {
     last_known_position: Option<Position>,
     /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
+    /// Whether the base has RDB data that Redis 8.12 or later cannot have written.
+    has_other_base: bool,
     checksum: SharedChecksum,
     pub(crate) workers: Option<Workers>,
 }
@@ -167,6 +172,7 @@ impl AofSource {
             position: None,
             last_known_position: None,
             is_intact: false,
+            has_other_base: false,
             checksum: SharedChecksum::default(),
             workers: None,
         }
@@ -263,7 +269,9 @@ impl AofSource {
                 }
             },
             Section::Commands(mut reader) => match reader.next_batch() {
-                Ok(batch) => {
+                Ok(mut batch) => {
+                    // Russet records offsets too, in backups and after it has adopted a manifest of Redis.
+                    batch.is_from_redis = file.has_start_offset && !self.has_other_base;
                     self.current = Some(OpenFile { file: file.clone(), section: Section::Commands(reader) });
                     Some(Loaded::Commands(batch))
                 }
@@ -277,6 +285,7 @@ impl AofSource {
 
     /// Logs the end of a file's RDB data, and adds their report to that of the whole AOF.
     fn add_rdb_report(&mut self, report: LoadReport) {
+        self.has_other_base = !report.is_from_redis_8_12();
         self.report.pinned = report.pinned;
         self.report.keys_loaded += report.keys_loaded;
         self.report.keys_expired += report.keys_expired;
@@ -284,8 +293,9 @@ impl AofSource {
         // These flags show whether any file stored idle times or access frequencies for its keys.
         self.report.notes_idle |= report.notes_idle;
         self.report.notes_frequency |= report.notes_frequency;
-        // The only AUX field that is kept shows that the replication stream originates from Redis 8.
-        let kept_fields = report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes());
+        // The only AUX fields that are kept describe the origin of the replication stream.
+        let is_kept = |name: &[u8]| name == REDIS_8_STREAM.as_bytes() || name == REDIS_STREAM.as_bytes();
+        let kept_fields = report.aux.into_iter().filter(|(name, _)| is_kept(name));
         self.report.aux.extend(kept_fields);
         let loaded = report.keys_loaded;
         let expired = report.keys_expired;

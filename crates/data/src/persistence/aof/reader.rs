@@ -43,6 +43,8 @@ pub(crate) const ARGUMENT_MAX: u64 = 512 << 20;
 pub struct CommandBatch {
     /// The name of the file that the commands were read from.
     pub file: Arc<str>,
+    /// Whether Redis 8.12 or later has created that file.
+    pub is_from_redis: bool,
     bytes: Vec<u8>,
     /// The location of each argument in `bytes`.
     args: Vec<Span>,
@@ -86,6 +88,7 @@ impl CommandBatch {
         }
         CommandBatch {
             file,
+            is_from_redis: false,
             bytes,
             args,
             long: None,
@@ -417,6 +420,7 @@ impl CommandReader {
     fn take_batch(&mut self) -> CommandBatch {
         let mut batch = CommandBatch {
             file: self.name.clone(),
+            is_from_redis: false,
             bytes: self.take_parsed_bytes(),
             long: None,
             args: std::mem::take(&mut self.args),

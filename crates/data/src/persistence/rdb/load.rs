@@ -16,6 +16,7 @@ use super::build::{BuildLimits, Head};
 use super::check::kind_name;
 use super::decode::Decoder;
 use super::reader::Reader;
+use super::redis_8_12::{FEATURES_FIELD, VERSION_REDIS_8_12};
 use super::{
     BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, commands, compressed, indexes,
     is_unknown_valkey_type, opcode,
@@ -147,6 +148,9 @@ pub struct LoadOptions {
 
 /// The name of the AUX field that a replica writes if its replication stream originates from Redis 8.
 pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
+/// The name of the AUX field that a replica writes if it replays its stream with Redis's results. Russet 0.9 never does
+/// that, although it may write `REDIS_8_STREAM`.
+pub const REDIS_STREAM: &str = "repl-stream-redis";
 
 /// The statistics and metadata of a loaded file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -178,6 +182,11 @@ impl LoadReport {
     /// Whether the file has an AUX field of this name.
     pub fn has_aux(&self, name: &str) -> bool {
         self.aux.iter().any(|(field, _)| field == name.as_bytes())
+    }
+
+    /// Whether the file's metadata shows that Redis 8.12 or later wrote it.
+    pub(crate) fn is_from_redis_8_12(&self) -> bool {
+        self.version >= u32::from(VERSION_REDIS_8_12) && self.has_aux("redis-ver") && !self.has_aux(FEATURES_FIELD)
     }
 
     /// Whether the file's metadata shows that a Redis older than version 8 wrote it.

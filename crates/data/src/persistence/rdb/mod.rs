@@ -23,7 +23,7 @@ mod writer;
 
 pub use build::{BuildLimits, Building, Head};
 pub use indexes::read_payload;
-pub use load::{Item, LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
+pub use load::{Item, LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, REDIS_STREAM, RdbLoader};
 pub use reader::Reader;
 pub use redis_8_12::{COMMANDS_IN_RDB, dump_with_blessing, features_field, is_intact_payload, is_newer_payload};
 pub use save::FileSink;

@@ -407,6 +407,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     let type_: Type = entry.value_type();
     let expire = entry.expire_at();
     let is_raw = entry.is_raw();
+    let is_source_blessed = entry.is_blessed();
     let copied = match entry.value() {
         Value::Int(number) => Copied::Int(number),
         Value::Compressed(value) => Copied::Compressed(value.into()),
@@ -421,7 +422,8 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let mut other = cx.db.at(target);
     let replaced = other.peek(to).map(|entry| entry.value_type());
-    let is_blessed = other.view(to).is_some_and(|entry| entry.is_blessed());
+    let was_blessed = other.view(to).is_some_and(|entry| entry.is_blessed());
+    let is_blessed = if other.keyspace().uses_legacy_results() { was_blessed } else { is_source_blessed };
     if replaced.is_some() {
         if !replace {
             cx.reply.int(0);
@@ -445,6 +447,12 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     other.modified(to);
     other.notify(Notify::GENERIC, "copy_to", to);
     notify_replaced(&mut other, to, replaced, type_);
+    if was_blessed != is_source_blessed {
+        // Russet 0.9 keeps the destination's blessing, and Redis copies the source's.
+        let subcommand: &[u8] = if is_blessed { b"SET" } else { b"CLEAR" };
+        cx.propagate_as(cx.argv);
+        cx.propagation.instead(target, &[b"BLESS", subcommand, to, b"NO-EVICT"]);
+    }
     cx.reply.int(1);
     Ok(Outcome::Done)
 }

@@ -322,7 +322,7 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
     let argv = &*with_fields_last(cx.argv, 1);
     let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
-    let at = FIELDS.parse_time(cx, unit, argv[2], name)?;
+    let at = unit.parse(cx, argv[2], name)?;
     let mut condition = Condition::Always;
     let mut fields_at = 3;
     while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
@@ -368,7 +368,7 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     lookup_before_write(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
-    let expire_at = unit.map(|unit| FIELDS.parse_time(cx, unit, argv[3], "hgetex")).transpose()?;
+    let expire_at = unit.map(|unit| unit.parse(cx, argv[3], "hgetex")).transpose()?;
     let fields_at = 2 + usize::from(is_persist) + 2 * usize::from(unit.is_some());
     let names = FIELDS.parse_counted(argv, fields_at)?;
     if is_persist || expire_at.is_some_and(|at| !is_past(cx, at)) {
@@ -469,7 +469,7 @@ impl<'a> SetEx<'a> {
                 Some(unit) => {
                     let Some(time) = argv.get(at + 1) else { break };
                     at += 1;
-                    FieldTtl::At(FIELDS.parse_time(cx, unit, time, "hsetex")?)
+                    FieldTtl::At(unit.parse(cx, time, "hsetex")?)
                 }
             };
             at += 1;

@@ -1,5 +1,7 @@
 //! Sets: intersections, unions and differences, returned, stored or counted.
 
+use std::collections::BTreeMap;
+
 use crate::base::number;
 use crate::commands::elements::{reply_element, set_limits};
 use crate::commands::store_empty_result;
@@ -13,7 +15,7 @@ use crate::storage::Type;
 use crate::types::hash::next_field_expiry;
 use crate::types::set::{SetBuilder, SetRef};
 
-use super::{expire, lookup};
+use super::{PROPAGATED_MEMBERS_MAX, expire, lookup};
 
 pub(super) const SINTER: Command = Command {
     info: CommandInfo {
@@ -206,20 +208,52 @@ fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<LiveS
     Ok(keys.iter().map(|key| LiveSet::of(db.view(key)?, clock)).collect())
 }
 
-/// The expiring members of a result. Each expires when it would leave the result of the same operation: in a union with
-/// the last set that has it, in an intersection with the first.
-fn expiries_of(operation: Operation, sets: &[Option<LiveSet<'_>>], result: SetRef<'_>) -> Vec<(Vec<u8>, i64)> {
+/// A member of a result that has an expiry in at least one source.
+struct ExpiringMember {
+    name: Vec<u8>,
+    /// The latest of its expiries in a union, and otherwise the earliest.
+    expire_at: i64,
+    /// Whether it is part of a union, and has no expiry in another source. Russet 0.9 gives such a member no expiry.
+    is_ambiguous: bool,
+}
+
+fn expiring_members(operation: Operation, sets: &[Option<LiveSet<'_>>], result: SetRef<'_>) -> Vec<ExpiringMember> {
     if sets.iter().flatten().all(|set| next_field_expiry(set.entry).is_none()) {
         return Vec::new();
     }
+    let is_union = operation == Operation::Union;
     let mut digits = itoa::Buffer::new();
-    let expiry = |member: &[u8]| {
-        let expiries = sets.iter().flatten().filter_map(|set| set.expiry(member));
-        let times = expiries.map(|expiry| expiry.unwrap_or(i64::MAX));
-        let at = if operation == Operation::Union { times.max() } else { times.min() };
-        at.filter(|&at| at < i64::MAX).map(|at| (member.to_vec(), at))
+    let expiring = |name: &[u8]| {
+        let mut expiries = sets.iter().flatten().filter_map(|set| set.expiry(name));
+        let times = expiries.clone().flatten();
+        let expire_at = if is_union { times.max()? } else { times.min()? };
+        let is_ambiguous = is_union && expiries.any(|expiry| expiry.is_none());
+        Some(ExpiringMember { name: name.to_vec(), expire_at, is_ambiguous })
     };
-    result.iter().filter_map(|member| expiry(member.as_bytes(&mut digits))).collect()
+    result.iter().filter_map(|member| expiring(member.as_bytes(&mut digits))).collect()
+}
+
+/// Sets the expiries of a stored result. Those that depend on the reader's version are propagated after the request.
+fn store_expiries(cx: &mut DataContext<'_>, destination: &[u8], members: &[ExpiringMember]) {
+    let is_legacy = cx.db.keyspace().uses_legacy_results();
+    let expiry = |member: &ExpiringMember| if is_legacy && member.is_ambiguous { None } else { Some(member.expire_at) };
+    let expiries = members.iter().map(|member| (&member.name, expiry(member)));
+    expire::set_expiries(cx, destination, expiries.filter(|(_, expiry)| expiry.is_some()));
+    if !cx.propagates() {
+        return;
+    }
+    let mut ambiguous: BTreeMap<Option<i64>, Vec<&[u8]>> = BTreeMap::new();
+    for member in members.iter().filter(|member| member.is_ambiguous) {
+        ambiguous.entry(expiry(member)).or_default().push(&member.name);
+    }
+    if !ambiguous.is_empty() {
+        cx.propagate_as(cx.argv);
+    }
+    for (expiry, names) in ambiguous {
+        for names in names.chunks(PROPAGATED_MEMBERS_MAX) {
+            expire::propagate_expiry(cx, destination, expiry, names);
+        }
+    }
 }
 
 /// Calls `show` for each member of the intersection until it returns false.
@@ -322,11 +356,11 @@ fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'stati
     let sets = lookup_all(&mut cx.db, &cx.argv[2..])?;
     combine(operation, &sets, &mut result);
     let count = result.view().len();
-    let expiries = expiries_of(operation, &sets, result.view());
+    let expiring = expiring_members(operation, &sets, result.view());
     if count > 0 {
         result.store(|value| cx.db.set_value(destination, Type::Set, value, KeepTtl::Clear));
-        if !expiries.is_empty() {
-            expire::set_expiries(cx, destination, expiries.into_iter());
+        if !expiring.is_empty() {
+            store_expiries(cx, destination, &expiring);
         }
         cx.db.modified(destination);
         cx.db.notify(Notify::SET, event, destination);

@@ -184,7 +184,7 @@ fn parse<'a>(
 
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
-    let at = MEMBERS.parse_time(cx, unit, cx.argv[2], name)?;
+    let at = unit.parse(cx, cx.argv[2], name)?;
     let mut condition = None;
     let members =
         parse(cx.argv, 3, "Parameter `numMembers` should be greater than 0", |word, _| match Condition::parse(word) {
@@ -207,7 +207,7 @@ fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
             (must_exist.replace(is("MXX")).is_some(), "Only one of MXX or MNX arguments can be specified")
         } else {
             let given = match TimeUnit::of_option(word) {
-                Some(unit) => FieldTtl::At(MEMBERS.parse_time(cx, unit, args.required()?, "saddex")?),
+                Some(unit) => FieldTtl::At(unit.parse(cx, args.required()?, "saddex")?),
                 None if is("KEEPTTL") => FieldTtl::Keep,
                 None => return Ok(false),
             };
@@ -253,7 +253,7 @@ fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     if let Some(FieldTtl::At(at)) = ttl {
-        set_expiries(cx, key, members.iter().map(|member| (member, at)));
+        set_expiries(cx, key, members.iter().map(|member| (member, Some(at))));
         cx.db.modified(key);
         MEMBERS.notify(cx, "sexpire", key, members);
         MEMBERS.propagate_expiry(cx, key, at, None, members);
@@ -269,13 +269,21 @@ fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
 pub(super) fn set_expiries(
     cx: &mut DataContext<'_>,
     key: &[u8],
-    expiries: impl Iterator<Item = (impl AsRef<[u8]>, i64)>,
+    expiries: impl Iterator<Item = (impl AsRef<[u8]>, Option<i64>)>,
 ) {
     let limits = set_limits(cx);
     let seed = cx.db.keyspace().hash_seed();
     cx.db.change_hash(key, |entry| {
         for (member, at) in expiries {
-            subkey::set_expiry(entry, member.as_ref(), Some(at), limits, seed);
+            subkey::set_expiry(entry, member.as_ref(), at, limits, seed);
         }
     });
+}
+
+/// Propagates that these members have this expiry, or none.
+pub(super) fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], expiry: Option<i64>, members: &[&[u8]]) {
+    match expiry {
+        Some(at) => MEMBERS.propagate_expiry(cx, key, at, None, members),
+        None => MEMBERS.propagate(cx, &[b"SPERSIST", key], members),
+    }
 }

@@ -53,8 +53,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     algebra::SDIFFCARD,
 ];
 
-/// The maximum number of members in one SREM that is propagated for SPOP.
-const SREM_MEMBERS_MAX: usize = 1024;
+/// The maximum number of members in one command that propagates an effect.
+const PROPAGATED_MEMBERS_MAX: usize = 1024;
 
 const SADD: Command = Command {
     info: CommandInfo {
@@ -378,16 +378,31 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let expiry = cx.db.view(source).and_then(|entry| subkey::expiry(entry, member)).flatten();
+    let old_expiry = cx.db.view(destination).and_then(|entry| subkey::expiry(entry, member));
     remove_members(cx, source, &[member])?;
     cx.db.notify(Notify::SET, "srem", source);
     delete_if_empty(cx, source);
     cx.db.modified(source);
-    if add_members(cx, destination, &[member])? > 0 {
-        if let Some(at) = expiry {
-            expire::set_expiries(cx, destination, [(member, at)].into_iter());
-        }
-        cx.db.modified(destination);
+    let is_added = add_members(cx, destination, &[member])? > 0;
+    if is_added {
         cx.db.notify(Notify::SET, "sadd", destination);
+    }
+    // If the destination has the member, Russet 0.9 keeps its expiry there, and Redis replaces it.
+    let is_ambiguous = old_expiry.is_some_and(|old_expiry| old_expiry != expiry);
+    let keeps_expiry = !is_added && cx.db.keyspace().uses_legacy_results();
+    let writes_expiry = !keeps_expiry && (expiry.is_some() || is_ambiguous);
+    if writes_expiry {
+        expire::set_expiries(cx, destination, [(member, expiry)].into_iter());
+        cx.db.notify(Notify::SET, if expiry.is_some() { "sexpire" } else { "spersist" }, destination);
+    }
+    if is_added || writes_expiry {
+        cx.db.modified(destination);
+    }
+    if is_ambiguous {
+        cx.propagate_as(&[b"SREM", source, member]);
+        if writes_expiry {
+            expire::propagate_expiry(cx, destination, expiry, &[member]);
+        }
     }
     cx.reply.int(1);
     Ok(Outcome::Done)
@@ -493,7 +508,7 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.notify(Notify::SET, "spop", key);
     delete_if_empty(cx, key);
     if cx.propagates() {
-        for members in popped.chunks(SREM_MEMBERS_MAX) {
+        for members in popped.chunks(PROPAGATED_MEMBERS_MAX) {
             let mut argv: Vec<&[u8]> = vec![b"SREM", key];
             argv.extend(members.iter().map(Vec::as_slice));
             cx.propagate_as(&argv);

@@ -153,6 +153,8 @@ struct ClaimOptions {
     force: bool,
     just_id: bool,
     last_id: Option<StreamId>,
+    /// Whether a pending entry is created even if its message has been deleted.
+    restores_deleted: bool,
 }
 
 impl ClaimOptions {
@@ -229,7 +231,9 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
     let [_, key, group, consumer, ..] = *cx.argv else { return Err(CommandError::Syntax) };
     group_exists(cx, key, group)?;
     let now = cx.now.0;
-    let options = ClaimOptions::parse(cx.argv, now)?;
+    let mut options = ClaimOptions::parse(cx.argv, now)?;
+    // An AOF rewrite or a slot migration recreates pending entries in this form. A propagated claim has LASTID.
+    options.restores_deleted = cx.is_repeated() && options.force && options.just_id && options.last_id.is_none();
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Err(no_group(key, group)) };
     let Some(stream) = stream::write(&mut entry) else { return Err(CommandError::WrongType) };
     let results = claim(stream, group, consumer, &options, now);
@@ -238,7 +242,12 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
     if results.created_consumer {
         notify_consumer_created(cx, key);
     }
-    record_claims(cx, key, group, consumer, &results);
+    if options.restores_deleted {
+        // The request is propagated unchanged, because the usual form would not restore these entries.
+        cx.db.count_changes(results.claimed.len() as u64);
+    } else {
+        record_claims(cx, key, group, consumer, &results);
+    }
     Ok(Outcome::Done)
 }
 
@@ -256,7 +265,8 @@ fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptio
     results.entries_read = group.entries_read;
     for &id in &options.ids {
         let old = stream.group(name)?.pending().get(&id).cloned();
-        if stream.get(id).is_none() {
+        let is_restored = options.restores_deleted && old.is_none();
+        if !is_restored && stream.get(id).is_none() {
             if let Some(old) = old {
                 stream.group_mut(name)?.remove(id);
                 results.claimed.push(Claimed {

@@ -292,7 +292,7 @@ impl<'a> Bounds<'a> {
     fn ranks(self, zset: ZsetRef<'_>, direction: Direction) -> Range<usize> {
         match self {
             Bounds::Score(min, max) => zset.score_range(min, max),
-            Bounds::Lex(min, max) => zset.lex_range(min, max),
+            Bounds::Lex(min, max) => zset.lex_range(min, max, direction),
             Bounds::Rank(start, end) => {
                 let len = zset.len() as i64;
                 let from_start = |rank: i64| if rank < 0 { rank.saturating_add(len) } else { rank };

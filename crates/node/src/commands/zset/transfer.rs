@@ -8,10 +8,10 @@ use super::range::parse_score_bound;
 use super::{AddFlags, add_scores, delete_if_empty, lookup_before_write};
 use crate::base::number::{format_f64, parse_i64};
 use crate::commands::elements::reply_double;
-use crate::commands::subkey_expiry::MEMBERS;
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::spec::*;
+use crate::state::context::Args;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome, context};
 use crate::types::zset::{self, Direction, ZsetRef};
 
@@ -112,8 +112,7 @@ pub(super) const ZMOVEMEMBER: Command = Command {
     handler: Handler::Data(zmovemember),
 };
 fn zmovemember(cx: &mut DataContext<'_>) -> CommandResult {
-    let must_exist = [b"NX", b"XX"].iter().position(|word| cx.argv[3].eq_ignore_ascii_case(*word)).map(|at| at == 1);
-    let members = MEMBERS.parse_counted(cx.argv, 3 + usize::from(must_exist.is_some()))?;
+    let MemberSelection { members, must_exist } = MemberSelection::parse(cx.argv)?;
     transfer(cx, "zrem", |source, destination| {
         let exists = |member: &[u8]| destination.is_some_and(|zset| zset.score(member).is_some());
         let mut seen = BTreeSet::new();
@@ -122,6 +121,45 @@ fn zmovemember(cx: &mut DataContext<'_>) -> CommandResult {
             .filter(|member| seen.insert(**member) && must_exist.is_none_or(|must| exists(member) == must));
         wanted.filter_map(|member| Some((member.to_vec(), source.score(member)?))).collect()
     })
+}
+
+/// The arguments of ZMOVEMEMBER after its keys. The condition may precede or follow the members.
+struct MemberSelection<'a> {
+    members: &'a [&'a [u8]],
+    /// Whether a member must exist in the destination (XX), or must not (NX).
+    must_exist: Option<bool>,
+}
+
+impl<'a> MemberSelection<'a> {
+    fn parse(argv: &'a [&'a [u8]]) -> Result<MemberSelection<'a>, CommandError> {
+        let mut members = None;
+        let mut has_nx = false;
+        let mut has_xx = false;
+        let mut args = Args::new(argv, 3);
+        while args.left() > 0 {
+            if !has_nx && args.take_word("NX") {
+                has_nx = true;
+            } else if !has_xx && args.take_word("XX") {
+                has_xx = true;
+            } else if members.is_none() && args.take_word("MEMBERS") {
+                let count = parse_i64(args.required()?).filter(|&count| count > 0);
+                let count = count.ok_or(CommandError::err("Number of members must be a positive integer"))? as usize;
+                if count > args.left() {
+                    return Err(CommandError::err("The `num-members` parameter must match the number of arguments"));
+                }
+                let end = args.position() + count;
+                members = Some(&argv[args.position()..end]);
+                args = Args::new(argv, end);
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        let members = members.ok_or(CommandError::Syntax)?;
+        if has_nx && has_xx {
+            return Err(CommandError::err("XX and NX options at the same time are not compatible"));
+        }
+        Ok(MemberSelection { members, must_exist: (has_nx || has_xx).then_some(has_xx) })
+    }
 }
 
 type Scored = Vec<(Vec<u8>, f64)>;

@@ -117,7 +117,14 @@ impl Master {
                     ));
                 }
                 *left -= 1;
-                if *left == 0 { Some(self.identify(greeting)) } else { None }
+                if *left > 0 {
+                    return None;
+                }
+                if !is_snapshot_connection {
+                    // The last request is `REPLCONF version`, which only Redis lacks.
+                    self.is_redis = line.starts_with("-ERR Unrecognized REPLCONF option");
+                }
+                Some(self.identify(greeting))
             }
             Phase::Identifying => Some(self.handle_cluster_master_reply(line, greeting)),
             Phase::AskingId => self.handle_myid_reply(line, greeting),

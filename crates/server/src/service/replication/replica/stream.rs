@@ -396,8 +396,10 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     let begun_us = server.host.mono_us();
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
+    server.keyspace.policy.replays_redis = Some(server.replication.has_redis_writes);
     // This is an ordinary replay, except that a write to a slot being imported goes to the import's hidden keys.
     let result = replay(server, index, id, argv, &[]);
+    server.keyspace.policy.replays_redis = None;
     // This restores the expiry policy that was overridden above.
     server.update_write_restrictions();
     let duration_us = server.host.mono_us().saturating_sub(begun_us);
