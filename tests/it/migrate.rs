@@ -175,3 +175,24 @@ fn the_error_of_a_target_without_auth_is_relayed_without_the_password() {
     reply(&mut node, link, "-ERR unknown command 'AUTH', with args beginning with: 'secret' ");
     run(&mut node, "< a (error) ERR Target instance replied with error: ERR unknown command 'AUTH'");
 }
+
+#[test]
+fn a_blessing_is_omitted_only_for_a_key_that_the_target_has_refused() {
+    let mut node = started(&[]);
+    node.ask("MSET a value b value");
+    node.ask("BLESS SET a NO-EVICT");
+    node.ask("BLESS SET b NO-EVICT");
+    // The payload of DUMP has 17 bytes, and the blessing takes one more.
+    run(&mut node, "> MIGRATE host 7 a 0 1000\n(none)");
+    let link = open(&mut node);
+    assert!(sent(&mut node).contains("RESTORE$1a$10$18"));
+    reply(&mut node, link, "-ERR Bad data format");
+    assert!(sent(&mut node).contains("RESTORE$1a$10$17"));
+    reply(&mut node, link, "+OK");
+    run(&mut node, "< a OK\n> MIGRATE host 7 b 0 1000\n(none)");
+    assert!(sent(&mut node).contains("RESTORE$1b$10$18"));
+    for _ in ["with the blessing", "without it", "in the portable format"] {
+        reply(&mut node, link, "-ERR Bad data format");
+    }
+    run(&mut node, "< a (error) ERR Target instance replied with error: ERR Bad data format\n> KEYS *\n[b]");
+}

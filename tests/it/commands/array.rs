@@ -174,8 +174,9 @@ fn elements_are_appended() {
         []
         > ARSEEK i 10
         (int) 1
+        !reference differs: Redis 8.10 starts beyond the end of the array
         > ARLASTITEMS i 3
-        [(nil) (nil) (nil)]
+        [b c d]
         > ARINSERT i k
         (int) 10
         > ARSCAN i 0 100

@@ -234,7 +234,7 @@ impl<'a> Iterator for PackedMembers<'a> {
 
 /// The encoding of a sorted set, as OBJECT ENCODING reports it.
 pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
-    if entry.encoding() == Encoding::Packed { "listpack" } else { "skiplist" }
+    if entry.encoding() == Encoding::Packed { "listpack" } else { "btree" }
 }
 
 /// An empty sorted set, encoded to suit `count` members.

@@ -433,9 +433,10 @@ impl Db<'_> {
         events.notify(Notify::OVERWRITTEN, "overwritten", key, index);
         if entry.value_type() != type_ {
             events.notify(Notify::TYPE_CHANGED, "type_changed", key, index);
-            if is_blocking_type(type_) {
-                events.ready(index, key);
-            }
+        }
+        // BLMOVEM can wait on a list that exists, so the type need not have changed.
+        if is_blocking_type(type_) {
+            events.ready(index, key);
         }
         if !*no_touch {
             let old = entry.read().lru();

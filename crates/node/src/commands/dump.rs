@@ -315,7 +315,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     let expire = match ttl {
         0 => None,
         _ if options.absolute => Some(ttl),
-        _ => Some(cx.now.0.saturating_add(ttl)),
+        _ => Some(cx.now.0.checked_add(ttl).ok_or(CommandError::InvalidExpire("restore"))?),
     };
     if let Some((name, version)) = module::unknown_type(payload) {
         return Err(CommandError::err(format!(

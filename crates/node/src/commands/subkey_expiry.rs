@@ -2,7 +2,7 @@
 
 use crate::base::{UnixMillis, number};
 use crate::commands::elements::set_limits;
-use crate::keyspace::{Notify, OnDue};
+use crate::keyspace::{Notify, OnDue, is_due};
 use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::state::{CommandResult, DataContext, Outcome, context};
@@ -185,7 +185,8 @@ impl Subkeys {
         } else if !past {
             cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
         }
-        cx.db.expire_fields(key, names.iter().copied());
+        self.expire_fields(cx, key, names);
+        let clock = cx.db.field_clock().0;
         let mut answers = vec![-2; names.len()];
         let mut changed = Vec::new();
         cx.db.change_hash(key, |entry| {
@@ -195,6 +196,7 @@ impl Subkeys {
             for (&name, answer) in names.iter().zip(&mut answers) {
                 *answer = match subkey::expiry(entry.read(), name) {
                     None => continue,
+                    Some(old) if is_due(old, clock) => continue,
                     Some(old) if !condition.allows(old, at) => 0,
                     Some(_) if past => 2 * i64::from(subkey::remove(entry, name)),
                     Some(_) => subkey::set_expiry(entry, name, Some(at), limits, seed).into(),
@@ -218,6 +220,13 @@ impl Subkeys {
             self.notify(cx, self.events[0], key, &changed);
         }
         Ok(Outcome::Done)
+    }
+
+    /// Deletes the expired ones among these fields of a hash. As in Redis, a set's members are only skipped.
+    fn expire_fields(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
+        if self.type_ == Type::Hash {
+            cx.db.expire_fields(key, names.iter().copied());
+        }
     }
 
     /// Removes these subkeys because their new expiry time is in the past, and the key if none remains.
@@ -266,8 +275,14 @@ impl Subkeys {
     pub(super) fn reply_persisted(&self, cx: &mut DataContext<'_>) -> CommandResult {
         let key = cx.argv[1];
         let names = self.parse_counted(cx.argv, 2)?;
-        cx.db.expire_fields(key, names.iter().copied());
+        self.expire_fields(cx, key, names);
         let answers = self.persist(cx, key, names);
+        if self.type_ == Type::Set && answers.contains(&1) {
+            // A replica would also persist the expired members, which still exist.
+            let persisted = names.iter().zip(&answers).filter(|(_, answer)| **answer == 1);
+            let persisted: Vec<&[u8]> = persisted.map(|(name, _)| *name).collect();
+            self.propagate(cx, &[b"SPERSIST", key], &persisted);
+        }
         cx.reply.array(answers.len());
         for &answer in &answers {
             cx.reply.int(answer);
@@ -281,10 +296,12 @@ impl Subkeys {
         let mut changed = Vec::new();
         let limits = set_limits(cx);
         let seed = cx.db.keyspace().hash_seed();
+        let clock = cx.db.field_clock().0;
         cx.db.change_hash(key, |entry| {
             for (&name, answer) in names.iter().zip(&mut answers) {
                 *answer = match subkey::expiry(entry.read(), name) {
                     None => continue,
+                    Some(old) if is_due(old, clock) => continue,
                     Some(None) => -1,
                     Some(Some(_)) => subkey::set_expiry(entry, name, None, limits, seed).into(),
                 };

@@ -1,6 +1,6 @@
 //! The state of MIGRATE: connections, waiting requests and keys in flight. `service::cluster::migrate` moves the keys.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::{CommitEpoch, MonoTime, Slot};
 use crate::keyspace::DbIndex;
@@ -34,6 +34,8 @@ pub struct Transfer {
     pub auth: Vec<Vec<u8>>,
     /// Keys still to be sent.
     pub keys: VecDeque<Vec<u8>>,
+    /// The keys that the target has refused with their blessing, and that are to be sent without it.
+    pub refused_blessings: BTreeSet<Vec<u8>>,
     /// The first error that the other server replied with.
     pub error: Option<String>,
     /// The commit epoch in which the last of the keys was deleted here.
@@ -49,9 +51,19 @@ pub(crate) enum Sent {
         key: Vec<u8>,
         /// Length of the value.
         bytes: usize,
-        /// Whether the value was sent in the portable DUMP format that most servers can read.
-        is_wide: bool,
+        format: PayloadFormat,
     },
+}
+
+/// The formats in which a value is offered, in this order, until the target accepts one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PayloadFormat {
+    /// With the key's blessing, which only Russet reads.
+    Blessed,
+    /// As DUMP returns it.
+    Usual,
+    /// The portable format that most servers can read.
+    Wide,
 }
 
 /// A connection to a target server. It is kept for the next MIGRATE.

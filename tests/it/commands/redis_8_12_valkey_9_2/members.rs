@@ -23,14 +23,18 @@ fn members_expire_under_their_conditions() {
         > SPERSIST s MEMBERS 3 a c nosuch
         [(int) 1 (int) -1 (int) -2]
         > ZUNION 1 s
-        (error) ERR a set with expiring members cannot be used as a sorted set
+        (error) ERR operation not supported on a set with member expirations
         ~ 5001
         > SORT s ALPHA
         [a c]
         > SEXPIRE s 1 NX XX MEMBERS 1 a
         (error) ERR Multiple condition flags specified
+        > SEXPIRE s 1 XX XX MEMBERS 1 a
+        [(int) 0]
         > SEXPIRE s 1 MEMBERS 2 a
-        (error) ERR The `nummembers` parameter must match the number of arguments
+        (error) ERR wrong number of arguments
+        > SADDEX s MEMBERS 1 a EX
+        (error) ERR missing expire time
         > SADDEX s MNX EX 1 MEMBERS 2 a new
         (int) 0
         > SADDEX s KEEPTTL MEMBERS 1 a
@@ -189,6 +193,7 @@ fn subkey_notifications_name_the_members() {
         [subscribe __subkeyspace@0__:tags (int) 1]
         > SADDEX tags PX 100 MEMBERS 2 a b
         (int) 1
+        < s [message __subkeyspace@0__:tags sadd|1:a,1:b]
         < s [message __subkeyspace@0__:tags sexpire|1:a,1:b]
         > SPERSIST tags MEMBERS 1 a
         [(int) 1]
@@ -196,6 +201,100 @@ fn subkey_notifications_name_the_members() {
         ~ 300
         < s [message __subkeyspace@0__:tags sexpired|1:b]
         ",
+    );
+}
+
+#[test]
+fn saddex_reports_and_propagates_only_changes() {
+    let mut node = TestNode::new(&[("notify-keyspace-events", "Ss"), ("appendonly", "yes")]);
+    run(
+        &mut node,
+        "
+        > SADDEX s PXAT 4000000000000 MEMBERS 2 a b
+        (int) 1
+        s> SUBSCRIBE __subkeyspace@0__:s
+        [subscribe __subkeyspace@0__:s (int) 1]
+        > SADDEX s PXAT 4000000000000 MEMBERS 2 a b
+        (int) 0
+        > SADDEX s MXX PXAT 5000000000000 MEMBERS 2 a a
+        (int) 1
+        < s [message __subkeyspace@0__:s sadd|1:a]
+        < s [message __subkeyspace@0__:s sexpire|1:a]
+        > SADDEX s KEEPTTL MEMBERS 2 a c
+        (int) 1
+        < s [message __subkeyspace@0__:s sadd|1:c]
+        > SADDEX s MEMBERS 3 d c b
+        (int) 1
+        < s [message __subkeyspace@0__:s sadd|1:d,1:b]
+        > SPEXPIRETIME s MEMBERS 2 a b
+        [(int) 5000000000000 (int) -1]",
+    );
+    let propagated = [
+        "SELECT 0",
+        "SADDEX s PXAT 4000000000000 MEMBERS 2 a b",
+        "SADDEX s PXAT 5000000000000 MEMBERS 2 a a",
+        "SADD s c",
+        "MULTI",
+        "SADD s d b",
+        "SPERSIST s MEMBERS 1 b",
+        "EXEC",
+    ];
+    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof"), propagated);
+}
+
+#[test]
+fn commands_delete_the_expired_members_that_they_do_in_redis() {
+    check(
+        &[("enable-debug-command", "yes"), ("appendonly", "yes")],
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > SADDEX s PX 10 MEMBERS 5 a b c d e
+        (int) 1
+        > SADDEX s EX 100 MEMBERS 1 live
+        (int) 1
+        ~ 20
+        > SMEMBERS s
+        [live]
+        > SUNION s
+        [live]
+        > SEXPIRE s 100 MEMBERS 1 a
+        [(int) -2]
+        > SPERSIST s MEMBERS 2 a live
+        [(int) -2 (int) 1]
+        > DEBUG LOADAOF
+        OK
+        > SCARD s
+        (int) 6
+        > SISMEMBER s a
+        (int) 0
+        > SMISMEMBER s b live
+        [(int) 0 (int) 1]
+        > SREM s c
+        (int) 1
+        > SCARD s
+        (int) 3
+        > SADD s d
+        (int) 1
+        > SCARD s
+        (int) 2",
+    );
+}
+
+#[test]
+fn sadd_deletes_a_bounded_number_of_expired_members_and_those_that_it_names() {
+    check(
+        &[("enable-debug-command", "yes")],
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > EVAL \"for i = 1, 1000 do redis.call('SADDEX', 's', 'PX', i, 'MEMBERS', 1, i) end\" 0
+        (nil)
+        ~ 2000
+        > SADD s 1000
+        (int) 1
+        > SCARD s
+        (int) 744",
     );
 }
 

@@ -1,4 +1,5 @@
 use super::check;
+use crate::runner::{TestNode, run};
 
 #[test]
 fn members_move_between_sorted_sets() {
@@ -136,7 +137,9 @@ fn valkeys_options_of_existing_commands() {
         > SISMEMBER s a NX
         (error) ERR wrong number of arguments for 'sismember' command
         > INCREX n XX
-        [(nil) (int) 0]
+        [(int) 0 (int) 0]
+        > INCREX n XX BYFLOAT 1.5
+        [0 0]
         > INCREX n NX BYINT 5
         [(int) 5 (int) 5]
         > INCREX n NX
@@ -232,5 +235,120 @@ fn a_lex_range_over_several_scores_is_the_first_run_of_a_small_sorted_set() {
         (int) 2
         > ZRANGE z 0 -1
         [x e]",
+    );
+}
+
+#[test]
+fn blmovem_is_served_by_every_command_that_replaces_its_source() {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
+    node.ask("RPUSH feed 1 2 3");
+    let restore = "EVAL \"return redis.call('RESTORE', 'source', 0, redis.call('DUMP', 'feed'), 'REPLACE')\" 0";
+    let replacements: [&[&str]; 6] = [
+        &["SORT feed STORE source"],
+        &["COPY feed source REPLACE"],
+        &["COPY feed spare", "RENAME spare source"],
+        &[restore],
+        &["COPY feed source DB 1", "SELECT 1", "MOVE source 0 REPLACE", "SELECT 0"],
+        &["COPY feed source DB 1", "SWAPDB 0 1"],
+    ];
+    for requests in replacements {
+        run(&mut node, "> RPUSH source x\n(int) 1\nb> BLMOVEM source target LEFT RIGHT 0 EXACTLY 3 BULK\n(none)");
+        run(&mut node, "> SORT feed LIMIT 0 2 STORE source\n(int) 2\n< b (none)");
+        for request in requests {
+            node.ask(request);
+        }
+        assert_eq!(node.read("b").as_deref(), Some("[1 2 3]"), "{requests:?}");
+    }
+}
+
+#[test]
+fn lmovem_within_one_list_announces_the_push_first() {
+    check(
+        &[("notify-keyspace-events", "Kl")],
+        "
+        > RPUSH l a b
+        (int) 2
+        s> SUBSCRIBE __keyspace@0__:l
+        [subscribe __keyspace@0__:l (int) 1]
+        > LMOVEM l l LEFT RIGHT COUNT 2 BULK
+        [a b]
+        < s [message __keyspace@0__:l rpush]
+        < s [message __keyspace@0__:l lpop]",
+    );
+}
+
+#[test]
+fn arlastitems_counts_empty_indexes_within_the_array() {
+    check(
+        &[],
+        "
+        > ARINSERT a v w x y z
+        (int) 4
+        > ARDEL a 1 4
+        (int) 2
+        > ARLASTITEMS a 2000000
+        [v (nil) x y]
+        > ARLASTITEMS a 2 REV
+        [y x]
+        > ARSET a 2000000 far
+        (int) 1
+        > ARLASTITEMS a 1000001
+        (error) ERR count exceeds maximum of 1000000 items",
+    );
+}
+
+#[test]
+fn an_overflowing_ttl_and_an_infinite_value_are_errors() {
+    check(
+        &[],
+        "
+        > SET k inf
+        OK
+        > INCREX k BYFLOAT 1 UBOUND 5 SATURATE
+        (error) ERR value cannot be Infinity
+        > EVAL \"return redis.pcall('RESTORE', 'k', ARGV[1], redis.call('DUMP', 'k'), 'REPLACE')\" 0 9223372036854775807
+        (error) ERR invalid expire time in 'restore' command
+        > TTL k
+        (int) -1
+        > GET k
+        inf",
+    );
+}
+
+#[test]
+fn xsetid_limits_the_entries_that_groups_have_read() {
+    let mut node = TestNode::new(&[("appendonly", "yes")]);
+    run(
+        &mut node,
+        "
+        > XADD x 1-1 f v
+        1-1
+        > XSETID x 9-1 ENTRIESADDED 9
+        OK
+        > XGROUP CREATE x ahead 9-1 ENTRIESREAD 9
+        OK
+        > XGROUP CREATE x behind 1-1 ENTRIESREAD 1
+        OK
+        > XSETID x 9-1 ENTRIESADDED 2
+        OK
+        > XINFO GROUPS x
+        [[name ahead ... entries-read (int) 2 ...] [name behind ... entries-read (int) 1 ...]]",
+    );
+    let commands = node.commands_of("appendonlydir/appendonly.aof.1.incr.aof");
+    let last = ["MULTI", "XSETID x 9-1 ENTRIESADDED 2", "XGROUP SETID x ahead 9-1 ENTRIESREAD 2", "EXEC"];
+    assert_eq!(commands[commands.len() - last.len()..], last);
+}
+
+#[test]
+fn a_large_sorted_set_is_a_btree() {
+    check(
+        &[("zset-max-listpack-entries", "1"), ("enable-debug-command", "yes")],
+        "
+        > ZADD z 1 a 2 b
+        (int) 2
+        > OBJECT ENCODING z
+        btree
+        > DEBUG OBJECT z
+        ...encoding:btree...",
     );
 }

@@ -287,8 +287,13 @@ fn arlastitems(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.array(0);
         return Ok(Outcome::Done);
     };
-    let from = array.cursor.unwrap_or(array.len() - 1);
-    let mut indexes: Vec<u64> = array::latest_indexes(array, from, array.count().min(count as u64)).collect();
+    // Empty indexes count, so the reply can be much longer than the number of elements.
+    let count = array.len().min(count as u64);
+    if count > RANGE_MAX {
+        return Err(CommandError::err(format!("count exceeds maximum of {RANGE_MAX} items")));
+    }
+    let from = array.cursor.unwrap_or(u64::MAX).min(array.len() - 1);
+    let mut indexes: Vec<u64> = array::latest_indexes(array, from, count).collect();
     if !is_latest_first {
         indexes.reverse();
     }

@@ -118,6 +118,7 @@ fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
         replaces,
         auth,
         keys: keys.into_iter().map(<[u8]>::to_vec).collect(),
+        refused_blessings: Default::default(),
         error: None,
         epoch: CommitEpoch::NONE,
     };

@@ -379,11 +379,6 @@ fn move_many(
     for element in &moved {
         cx.reply.bulk(element);
     }
-    if route.source == route.destination {
-        cx.db.notify(Notify::LIST, pop_event(route.from), route.source);
-        cx.db.notify(Notify::LIST, push_event(route.to), route.destination);
-    } else {
-        notify_moved(cx, route);
-    }
+    notify_moved(cx, route);
     Ok(Some(count))
 }

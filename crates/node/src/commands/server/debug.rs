@@ -393,7 +393,7 @@ fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Encoding::Quicklist => "quicklist",
         Encoding::Intset => "intset",
         Encoding::Dict => "hashtable",
-        Encoding::Tree => "skiplist",
+        Encoding::Tree => "btree",
         Encoding::Stream => "stream",
         Encoding::Array => "sliced-array",
         Encoding::Module => object::encoding_name(entry),

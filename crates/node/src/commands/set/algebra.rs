@@ -198,9 +198,6 @@ enum Operation {
 /// Looks up the sets of these keys, without expired members. A missing key gives None.
 fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<LiveSet<'a>>>, CommandError> {
     for key in keys {
-        db.expire_due_members(key);
-    }
-    for key in keys {
         lookup(db, key)?;
     }
     let db = &*db;
@@ -353,6 +350,10 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
 fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = cx.argv[1];
     let mut result = SetBuilder::new(set_limits(cx), cx.db.keyspace().hash_seed());
+    // A replica does not skip expired members, so their deletion must precede the request.
+    for key in &cx.argv[2..] {
+        cx.db.expire_due_members(key);
+    }
     let sets = lookup_all(&mut cx.db, &cx.argv[2..])?;
     combine(operation, &sets, &mut result);
     let count = result.view().len();

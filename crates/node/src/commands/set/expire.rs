@@ -1,13 +1,14 @@
 //! Commands for expiring set members.
 
-use super::{add_members, lookup_before_write};
+use std::collections::BTreeSet;
+
+use super::{add_members, expire_before_adding, lookup_before_write};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::commands::elements::set_limits;
 use crate::commands::subkey_expiry::{
     Condition, MEMBER_EXPIRY, MEMBERS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
 };
-use crate::keyspace::Notify;
 use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
@@ -154,13 +155,28 @@ pub(super) const SADDEX: Command = Command {
     handler: Handler::Data(saddex),
 };
 
+/// The texts with which a command refuses its list of members.
+struct ListErrors {
+    missing_list: &'static str,
+    bad_count: &'static str,
+}
+
+const SEXPIRE_ERRORS: ListErrors = ListErrors {
+    missing_list: "MEMBERS requires at least nummembers and one member argument",
+    bad_count: "Parameter `numMembers` should be greater than 0",
+};
+const SADDEX_ERRORS: ListErrors = ListErrors {
+    missing_list: "wrong number of arguments for 'saddex' command",
+    bad_count: "invalid number of members",
+};
+
 /// Parses the arguments from `at` on, in any order. Returns the list of members, and passes each other word to
 /// `option`, which returns whether it knows the word.
 fn parse<'a>(
     argv: &'a [&'a [u8]],
     at: usize,
-    bad_count: &'static str,
-    mut option: impl FnMut(&[u8], &mut Args<'a>) -> Result<bool, CommandError>,
+    errors: &ListErrors,
+    mut option: impl FnMut(&'a [u8], &mut Args<'a>) -> Result<bool, CommandError>,
 ) -> Result<&'a [&'a [u8]], CommandError> {
     let mut args = Args::new(argv, at);
     let mut members = None;
@@ -169,11 +185,13 @@ fn parse<'a>(
             if members.is_some() {
                 return Err(CommandError::err("MEMBERS keyword specified multiple times"));
             }
-            let count =
-                args.next().and_then(parse_i64).filter(|&count| count > 0).ok_or(CommandError::err(bad_count))?;
+            if args.left() < 2 {
+                return Err(CommandError::err(errors.missing_list));
+            }
+            let count = args.next().and_then(parse_i64).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+            let count = count.ok_or(CommandError::err(errors.bad_count))?;
             let listed = argv[args.position()..].get(..count as usize);
-            members =
-                Some(listed.ok_or(CommandError::err("The `nummembers` parameter must match the number of arguments"))?);
+            members = Some(listed.ok_or(CommandError::err("wrong number of arguments"))?);
             args = Args::new(argv, args.position() + count as usize);
         } else if !option(word, &mut args)? {
             return Err(CommandError::err(format!("unknown argument: {}", shown(word))));
@@ -185,84 +203,128 @@ fn parse<'a>(
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
     let at = unit.parse(cx, cx.argv[2], name)?;
-    let mut condition = None;
-    let members =
-        parse(cx.argv, 3, "Parameter `numMembers` should be greater than 0", |word, _| match Condition::parse(word) {
-            Some(given) if condition.replace(given).is_some() => {
-                Err(CommandError::err("Multiple condition flags specified"))
+    let mut condition = Condition::Always;
+    let mut condition_word = None;
+    let members = parse(cx.argv, 3, &SEXPIRE_ERRORS, |word, _| {
+        let Some(given) = Condition::parse(word) else { return Ok(false) };
+        if condition != Condition::Always && condition != given {
+            return Err(CommandError::err("Multiple condition flags specified"));
+        }
+        condition = given;
+        condition_word = Some(word);
+        Ok(true)
+    })?;
+    MEMBERS.expire(cx, at, condition, condition_word, members)
+}
+
+/// The arguments of SADDEX.
+struct Saddex<'a> {
+    members: &'a [&'a [u8]],
+    /// Whether all members must exist (MXX), or none (MNX).
+    must_exist: Option<bool>,
+    /// None removes the expiry of existing members.
+    ttl: Option<FieldTtl>,
+}
+
+impl<'a> Saddex<'a> {
+    fn parse(cx: &mut DataContext<'a>) -> Result<Saddex<'a>, CommandError> {
+        let mut must_exist = None;
+        let mut ttl = None;
+        let members = parse(cx.argv, 2, &SADDEX_ERRORS, |word, args| {
+            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+            let unit = TimeUnit::of_option(word);
+            if is("MNX") || is("MXX") {
+                if must_exist.is_some() {
+                    return Err(CommandError::err("Only one of MXX or MNX arguments can be specified"));
+                }
+                must_exist = Some(is("MXX"));
+            } else if unit.is_none() && !is("KEEPTTL") {
+                return Ok(false);
+            } else if ttl.is_some() {
+                return Err(CommandError::err("Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"));
+            } else if let Some(unit) = unit {
+                let time = args.next().ok_or(CommandError::err("missing expire time"))?;
+                ttl = Some(FieldTtl::At(unit.parse(cx, time, "saddex")?));
+            } else {
+                ttl = Some(FieldTtl::Keep);
             }
-            given => Ok(given.is_some()),
+            Ok(true)
         })?;
-    MEMBERS.expire(cx, at, condition.unwrap_or(Condition::Always), None, members)
+        Ok(Saddex { members, must_exist, ttl })
+    }
 }
 
 fn saddex(cx: &mut DataContext<'_>) -> CommandResult {
-    let argv = cx.argv;
     let key = cx.argv[1];
-    let mut must_exist = None;
-    let mut ttl = None;
-    let members = parse(argv, 2, "invalid number of members", |word, args| {
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        let (is_repeated, error) = if is("MNX") || is("MXX") {
-            (must_exist.replace(is("MXX")).is_some(), "Only one of MXX or MNX arguments can be specified")
-        } else {
-            let given = match TimeUnit::of_option(word) {
-                Some(unit) => FieldTtl::At(unit.parse(cx, args.required()?, "saddex")?),
-                None if is("KEEPTTL") => FieldTtl::Keep,
-                None => return Ok(false),
-            };
-            (ttl.replace(given).is_some(), "Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified")
-        };
-        if is_repeated { Err(CommandError::err(error)) } else { Ok(true) }
-    })?;
+    let Saddex { members, must_exist, ttl } = Saddex::parse(cx)?;
     lookup_before_write(&mut cx.db, key)?;
-    let past = matches!(ttl, Some(FieldTtl::At(at)) if is_past(cx, at));
-    if matches!(ttl, Some(FieldTtl::At(_))) && !past {
+    let expire_at = if let Some(FieldTtl::At(at)) = ttl { Some(at) } else { None };
+    let keeps_ttl = matches!(ttl, Some(FieldTtl::Keep));
+    let removes = expire_at.is_some_and(|at| is_past(cx, at));
+    if expire_at.is_some() && !removes {
         cx.check_replicas(Feature::MemberExpiry, MEMBER_EXPIRY)?;
     }
-    cx.db.expire_fields(key, members.iter().copied());
+    expire_before_adding(&mut cx.db, key, members);
     let entry = cx.db.peek(key);
     let expiry = |member: &[u8]| entry.and_then(|entry| subkey::expiry(entry, member));
     if must_exist.is_some_and(|must_exist| members.iter().any(|member| expiry(member).is_some() != must_exist)) {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     }
-    let affected = |is_affected: fn(Option<Option<i64>>) -> bool| {
-        let mut all: Vec<&[u8]> = members.iter().copied().filter(|member| is_affected(expiry(member))).collect();
-        all.sort_unstable();
-        all.dedup();
-        all
-    };
-    if past {
-        let present = affected(|expiry| expiry.is_some());
-        if !present.is_empty() {
-            cx.db.modified_times(key, present.len() as u64);
-            MEMBERS.remove(cx, key, &present);
-        }
-        cx.reply.int((!present.is_empty()).into());
-        return Ok(Outcome::Done);
-    }
-    let persisted = if ttl.is_none() { affected(|expiry| expiry.flatten().is_some()) } else { Vec::new() };
-    // The parts are propagated separately, so that an older replica accepts a request without a time.
-    let added = add_members(cx, key, members)?;
-    if added > 0 {
-        cx.db.modified_times(key, added);
-        cx.db.notify(Notify::SET, "sadd", key);
-        if cx.propagates() {
-            cx.propagate_as(&[&[b"SADD", key], members].concat());
+    let mut changed = Vec::new();
+    let mut persisted = Vec::new();
+    let mut seen = BTreeSet::new();
+    for &member in members {
+        let old_expiry = expiry(member);
+        let changes = match old_expiry {
+            None => !removes,
+            Some(old_expiry) => removes || !keeps_ttl && old_expiry != expire_at,
+        };
+        if changes && (members.len() == 1 || seen.insert(member)) {
+            changed.push(member);
+            if old_expiry.is_some() && expire_at.is_none() {
+                persisted.push(member);
+            }
         }
     }
-    if let Some(FieldTtl::At(at)) = ttl {
-        set_expiries(cx, key, members.iter().map(|member| (member, Some(at))));
-        cx.db.modified(key);
-        MEMBERS.notify(cx, "sexpire", key, members);
-        MEMBERS.propagate_expiry(cx, key, at, None, members);
-    } else if !persisted.is_empty() {
-        MEMBERS.persist(cx, key, &persisted);
-        MEMBERS.propagate(cx, &[b"SPERSIST", key], &persisted);
+    if !changed.is_empty() {
+        if removes {
+            MEMBERS.remove(cx, key, &changed);
+        } else if let Some(at) = expire_at {
+            add_expiring(cx, members, &changed, at)?;
+        } else {
+            add_lasting(cx, &changed, &persisted)?;
+        }
+        cx.db.modified_times(key, changed.len() as u64);
     }
-    cx.reply.int((added > 0 || !persisted.is_empty() || matches!(ttl, Some(FieldTtl::At(_)))).into());
+    cx.reply.int((!changed.is_empty()).into());
     Ok(Outcome::Done)
+}
+
+/// SADDEX with a future time. The `changed` ones among `members` are new, or have another expiry.
+fn add_expiring(cx: &mut DataContext<'_>, members: &[&[u8]], changed: &[&[u8]], at: i64) -> Result<(), CommandError> {
+    let key = cx.argv[1];
+    add_members(cx, key, changed)?;
+    set_expiries(cx, key, changed.iter().map(|member| (member, Some(at))));
+    MEMBERS.notify(cx, "sadd", key, changed);
+    MEMBERS.notify(cx, "sexpire", key, changed);
+    MEMBERS.propagate(cx, &[b"SADDEX", key, b"PXAT", itoa::Buffer::new().format(at).as_bytes()], members);
+    Ok(())
+}
+
+/// SADDEX without a time. The `persisted` ones among `changed` lose their expiry, and the others are new.
+fn add_lasting(cx: &mut DataContext<'_>, changed: &[&[u8]], persisted: &[&[u8]]) -> Result<(), CommandError> {
+    let key = cx.argv[1];
+    // The parts are propagated separately, because an older replica lacks SADDEX.
+    if add_members(cx, key, changed)? > 0 && cx.propagates() {
+        cx.propagate_as(&[&[b"SADD", key], changed].concat());
+    }
+    if !persisted.is_empty() {
+        set_expiries(cx, key, persisted.iter().map(|member| (member, None)));
+        propagate_expiry(cx, key, None, persisted);
+    }
+    MEMBERS.notify(cx, "sadd", key, changed);
+    Ok(())
 }
 
 /// Gives existing members of a key's set these expiries.

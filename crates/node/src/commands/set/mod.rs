@@ -55,6 +55,8 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 /// The maximum number of members in one command that propagates an effect.
 const PROPAGATED_MEMBERS_MAX: usize = 1024;
+/// The number of expired members that SADD and SADDEX delete, besides those that they name. It bounds their pause.
+const EXPIRED_MEMBERS_MAX: usize = 256;
 
 const SADD: Command = Command {
     info: CommandInfo {
@@ -257,11 +259,10 @@ fn lookup_entry<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<EntryRef<'a
     }
 }
 
-/// Like `lookup`, for a command that may read any member. Expired members are deleted, or else hidden.
+/// Like `lookup`, for a command that may read any member. Expired members are hidden.
 #[inline]
 fn lookup_live<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<LiveSet<'a>>, CommandError> {
     let clock = db.field_clock();
-    db.expire_due_members(key);
     let entry = lookup_entry(db, key)?;
     Ok(entry.and_then(|entry| LiveSet::of(entry, clock)))
 }
@@ -281,12 +282,28 @@ fn is_live(entry: EntryRef<'_>, member: &[u8], clock: i64) -> bool {
     subkey::expiry(entry, member).is_some_and(|expire_at| !is_due(expire_at, clock))
 }
 
-/// Deletes those of `members` that have expired, before a command changes them.
+/// Deletes those of `members` that have expired.
 #[inline]
 fn expire_members(db: &mut Db<'_>, key: &[u8], members: &[&[u8]]) {
-    if db.has_expiring_sets() && db.peek(key).and_then(SetRef::of).is_some() {
+    if has_expired_members(db, key) {
         db.expire_fields(key, members.iter().copied());
     }
+}
+
+/// Like `expire_members`, but first deletes a batch of any expired members.
+#[inline]
+fn expire_before_adding(db: &mut Db<'_>, key: &[u8], members: &[&[u8]]) {
+    if has_expired_members(db, key) {
+        db.expire_due_fields(key, EXPIRED_MEMBERS_MAX);
+        db.expire_fields(key, members.iter().copied());
+    }
+}
+
+#[inline]
+fn has_expired_members(db: &Db<'_>, key: &[u8]) -> bool {
+    let clock = db.field_clock();
+    db.has_expiring_sets()
+        && db.view(key).and_then(|entry| LiveSet::of(entry, clock)).is_some_and(|set| set.has_expired)
 }
 
 /// Deletes a set that lost its last member.
@@ -337,7 +354,7 @@ fn remove_members(cx: &mut DataContext<'_>, key: &[u8], members: &[&[u8]]) -> Re
 fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
-    expire_members(&mut cx.db, key, &cx.argv[2..]);
+    expire_before_adding(&mut cx.db, key, &cx.argv[2..]);
     let added = add_members(cx, key, &cx.argv[2..])?;
     if added > 0 {
         cx.db.modified_times(key, added);
@@ -350,7 +367,6 @@ fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
 fn srem(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
-    expire_members(&mut cx.db, key, &cx.argv[2..]);
     let removed = remove_members(cx, key, &cx.argv[2..])?;
     if removed > 0 {
         cx.db.modified_times(key, removed);
@@ -412,6 +428,7 @@ fn sismember(cx: &mut DataContext<'_>) -> CommandResult {
     // A fourth argument is Valkey's XX.
     let clock = cx.db.field_clock().0;
     let without_key = if cx.argv.len() > 3 { -1 } else { 0 };
+    expire_members(&mut cx.db, cx.argv[1], &cx.argv[2..3]);
     let entry = lookup_entry(&mut cx.db, cx.argv[1])?;
     cx.reply.int(entry.map_or(without_key, |entry| is_live(entry, cx.argv[2], clock).into()));
     Ok(Outcome::Done)
@@ -422,6 +439,7 @@ fn smismember(cx: &mut DataContext<'_>) -> CommandResult {
     let clock = cx.db.field_clock().0;
     let seed = cx.db.keyspace().hash_seed();
     let members = &cx.argv[2..];
+    expire_members(&mut cx.db, cx.argv[1], members);
     let entry = lookup_entry(&mut cx.db, cx.argv[1])?;
     let mut expiries = Lookup::new(entry.map(Expiries), members.len(), seed);
     cx.reply.array(members.len());
@@ -563,6 +581,7 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let mut rng = fork_rng(cx);
     let bin = cx.db.keyspace().garbage.bin();
     let clock = cx.db.field_clock();
+    cx.db.expire_due_members(cx.argv[1]);
     let set = lookup_live(&mut cx.db, cx.argv[1])?;
     let size = set.map_or(0, |set| set.len());
     let (Some(set), 1..) = (set, size) else {

@@ -11,6 +11,7 @@ use crate::storage::Type;
 use crate::storage::stream::{Additions, Stream, StreamId};
 use crate::types::stream::{self, NODE_BYTES_MAX, parse_part};
 
+use super::claim::propagate_group;
 use super::trim::{self, TrimOptions};
 use super::{
     change, id, invalid_id, lookup_stream_before_write, node_limits, record_extended_features, reply_id, write_entry,
@@ -530,8 +531,30 @@ fn xsetid(cx: &mut DataContext<'_>) -> CommandResult {
         stream.entries_added = added.unwrap_or(stream.entries_added);
         stream.max_deleted_id = max_deleted.unwrap_or(stream.max_deleted_id);
     })?;
+    limit_entries_read(cx, key)?;
     cx.db.count_changes(1);
     cx.db.notify(Notify::STREAM, "xsetid", key);
     cx.reply.ok();
     Ok(Outcome::Done)
+}
+
+/// Lowers each group's count of read entries to the stream's count of added ones. Redis rejects a file with a higher
+/// count. The changes are propagated after the request, because older servers do not make them.
+fn limit_entries_read(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(), CommandError> {
+    let Some(stream) = cx.db.view(key).and_then(stream::read) else { return Ok(()) };
+    let limit = Some(stream.entries_added);
+    let exceeding = stream.groups().filter(|(_, group)| group.entries_read > limit);
+    let exceeding: Vec<_> = exceeding.map(|(name, group)| (name.clone(), group.last_id)).collect();
+    if !exceeding.is_empty() {
+        cx.propagate_as(cx.argv);
+    }
+    for (name, last_id) in exceeding {
+        change(&mut cx.db, key, |stream| {
+            if let Some(group) = stream.group_mut(name.bytes()) {
+                group.entries_read = limit;
+            }
+        })?;
+        propagate_group(cx, key, name.bytes(), last_id, limit);
+    }
+    Ok(())
 }

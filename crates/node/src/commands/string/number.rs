@@ -369,6 +369,9 @@ fn increx_float(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResult
     }
     let at = options.expiration.map(|expiration| expiration.at(cx.now, "increx")).transpose()?;
     let old = float_of(string_of(cx.db.lookup_write(cx.argv[1]).map(EntryMut::into_ref))?)?;
+    if !old.is_finite() {
+        return Err(CommandError::err("value cannot be Infinity"));
+    }
     let new = old.add(by);
     let bound = match (lower, upper) {
         (Some(lower), _) if new.is_less(lower) => Some(lower),
@@ -398,15 +401,11 @@ fn finish_increx(
 ) -> CommandResult {
     let key = cx.argv[1];
     cx.reply.array(2);
-    let unmet = options.must_exist.filter(|&must_exist| cx.db.exists(key) != must_exist);
+    let is_allowed = options.must_exist.is_none_or(|must_exist| cx.db.exists(key) == must_exist);
     let (new, by) = match &sum {
-        Sum::New(new, by) if unmet.is_none() => (new, by),
+        Sum::New(new, by) if is_allowed => (new, by),
         _ => {
-            if unmet == Some(true) {
-                cx.reply.null()
-            } else {
-                reply_number(cx, old)
-            }
+            reply_number(cx, old);
             match old {
                 Number::Int(_) => cx.reply.int(0),
                 Number::Float(_) => cx.reply.double_text(b"0"),

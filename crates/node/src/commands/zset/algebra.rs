@@ -370,7 +370,7 @@ fn lookup_sources(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
         let Some(entry) = db.lookup_read(key) else { continue };
         Source::of(entry).ok_or(CommandError::WrongType)?;
         if next_field_expiry(entry).is_some() {
-            return Err(CommandError::err("a set with expiring members cannot be used as a sorted set"));
+            return Err(CommandError::err("operation not supported on a set with member expirations"));
         }
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::keyspace::{Keyspace, Notify};
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
 use crate::state::client::wake;
-use crate::state::migrate::{Migrations, Sent, Way};
+use crate::state::migrate::{Migrations, PayloadFormat, Sent, Way};
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{Action, Server, Target, Transfer};
 
@@ -213,9 +213,12 @@ fn send_keys(
             return;
         }
         let left_ms = entry.expire_at().map_or(0, |at| at.saturating_sub(now.0).max(1)).to_string();
-        let is_wide = way.wants_wide;
-        let payload = rdb::dump_with_blessing(entry)
-            .unwrap_or_else(|| if is_wide { encode::dump_widely(entry) } else { encode::dump(entry) });
+        let blessed = if transfer.refused_blessings.contains(&key) { None } else { rdb::dump_with_blessing(entry) };
+        let (format, payload) = match blessed {
+            Some(payload) => (PayloadFormat::Blessed, payload),
+            None if way.wants_wide => (PayloadFormat::Wide, encode::dump_widely(entry)),
+            None => (PayloadFormat::Usual, encode::dump(entry)),
+        };
         let name: &[u8] = if config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" };
         let mut words = vec![name, &key, left_ms.as_bytes(), &payload];
         if transfer.replaces {
@@ -223,7 +226,7 @@ fn send_keys(
         }
         write_request(bytes, &words);
         on_the_way += payload.len();
-        way.sent.push_back(Sent::Restore { key, bytes: payload.len(), is_wide });
+        way.sent.push_back(Sent::Restore { key, bytes: payload.len(), format });
     }
 }
 
@@ -268,12 +271,16 @@ fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
         error.map(|text| format!("ERR Target instance replied with error: {}", log::without_quoted_arguments(&text)));
     match sent {
         Sent::Select(db) if error.is_none() => way.selected = db,
-        Sent::Restore { key, is_wide: false, .. } if is_foreign(line) => {
+        Sent::Restore { key, format, .. } if format != PayloadFormat::Wide && is_foreign(line) => {
             // The target is older, or uses the other RDB dialect (Redis or Valkey). Send the key again.
             let db = transfer.db;
             let number = transfer.number;
             transfer.keys.push_front(key.clone());
-            way.wants_wide = true;
+            if format == PayloadFormat::Blessed {
+                transfer.refused_blessings.insert(key.clone());
+            } else {
+                way.wants_wide = true;
+            }
             return server.migrations.in_flight.unlock(db, &key, number);
         }
         Sent::Restore { key, .. } => {
