@@ -30,9 +30,12 @@ const ALLOWED: &[Allowance] = &[
     ),
     ("BITCOUNT", |argv, _, _| argv.len() == 3, "a start without an end is accepted, as in Valkey"),
     (
-        "HPEXPIREAT",
-        |_, got, wanted| got.show().contains("`numfields`") && wanted.show().starts_with("-ERR unknown argument"),
-        "a surplus field is refused in the words of Redis 8.2",
+        "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HGETEX HSETEX",
+        |_, got, wanted| {
+            let older_texts = ["`numfields`", "Mandatory argument", "Number of fields", "for 'hsetex' command"];
+            got.show().starts_with("-ERR") && older_texts.iter().any(|text| wanted.show().contains(text))
+        },
+        "Redis 8.2 has other texts for syntax errors",
     ),
     (
         "SORT",
@@ -131,9 +134,8 @@ fn is_same(compare: Compare, got: &Reply, wanted: &Reply) -> bool {
 }
 
 fn is_allowed(argv: &[Vec<u8>], got: &Reply, wanted: &Reply) -> bool {
-    ALLOWED
-        .iter()
-        .any(|(word, is_meant, _)| argv[0].eq_ignore_ascii_case(word.as_bytes()) && is_meant(argv, got, wanted))
+    let is_command = |name: &str| argv[0].eq_ignore_ascii_case(name.as_bytes());
+    ALLOWED.iter().any(|(names, is_meant, _)| names.split(' ').any(is_command) && is_meant(argv, got, wanted))
 }
 
 fn read_path_hash(conn: &mut Conn, key: &str) -> Reply {

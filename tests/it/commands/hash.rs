@@ -247,16 +247,13 @@ fn fields_expire() {
         > HEXPIRE h x FIELDS 1 a
         (error) ERR value is not an integer or out of range
         > HEXPIRE h 100 FIELDS 2 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR The `numfields` parameter must match the number of arguments
+        (error) ERR wrong number of arguments
         > HEXPIRE h 100 FIELDS -1 a
         (error) ERR Parameter `numFields` should be greater than 0
         > HEXPIRE h 100 FOO 1 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR Mandatory argument FIELDS is missing or not at the right position
+        (error) ERR unknown argument: FOO
         > HEXPIRE h 100 NX XX FIELDS 1 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR Mandatory argument FIELDS is missing or not at the right position
+        (error) ERR Multiple condition flags specified
         > HTTL h FIELDS 0 a
         (error) ERR Number of fields must be a positive integer
         > HTTL h FIELDS 2 a
@@ -323,17 +320,13 @@ fn fields_are_read_and_set_with_their_expiry() {
         > HGETEX nokey FIELDS 2 a b
         [(nil) (nil)]
         > HGETEX h FIELDS 0 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR Number of fields must be a positive integer
+        (error) ERR invalid number of fields
         > HGETEX h FIELDS 2 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR The `numfields` parameter must match the number of arguments
+        (error) ERR wrong number of arguments
         > HGETEX h FOO 1 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR Mandatory argument FIELDS is missing or not at the right position
+        (error) ERR unknown argument: FOO
         > HGETEX h EX 10 PX 10 FIELDS 1 a
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR Mandatory argument FIELDS is missing or not at the right position
+        (error) ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified
         > HGETEX h EX -1 FIELDS 1 a
         (error) ERR invalid expire time, must be >= 0
         > HGETEX h EX x FIELDS 1 a
@@ -375,8 +368,7 @@ fn fields_are_read_and_set_with_their_expiry() {
         > HSETEX h FIELDS 1 a
         (error) ERR wrong number of arguments for 'hsetex' command
         > HSETEX h FIELDS 1 a b c
-        !reference differs: Russet has the text of Redis 8.2
-        (error) ERR wrong number of arguments for 'hsetex' command
+        (error) ERR unknown argument: c
         > HSETEX h FOO 1 a b
         (error) ERR unknown argument: FOO
         > HSETEX h FNX FXX FIELDS 1 a b

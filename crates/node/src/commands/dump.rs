@@ -351,6 +351,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     let replaced = cx.db.view(key).map(EntryRef::value_type);
     let had = options.replace && cx.db.delete(key);
     if expire.is_some_and(|at| at != cx.now.0 && cx.has_passed(at)) {
+        cx.db.keyspace().stats.expired_keys += 1;
         cx.db.invalidate_missing(key);
         // The restored key would already be expired, so only delete the old value.
         if had {

@@ -1,10 +1,12 @@
 //! Code shared by the commands for expiring hash fields and set members. Both are called subkeys.
 
+use crate::base::shown::shown;
 use crate::base::{UnixMillis, number};
 use crate::commands::elements::set_limits;
 use crate::keyspace::{Notify, OnDue, is_due};
 use crate::replication::Feature;
 use crate::resp::CommandError;
+use crate::state::context::Args;
 use crate::state::{CommandResult, DataContext, Outcome, context};
 use crate::storage::Type;
 use crate::types::{Expiries, Lookup, hash, subkey};
@@ -17,8 +19,12 @@ pub(super) struct Subkeys {
     type_: Type,
     /// The word that precedes their count.
     keyword: &'static str,
-    not_positive: &'static str,
+    /// What errors call one of them.
+    noun: &'static str,
+    /// The error of HEXPIRE and its relatives for an invalid count.
+    bad_count: &'static str,
     expire_command: &'static [u8],
+    persist_command: &'static [u8],
     remove_command: &'static [u8],
     /// The events for a new expiry, a removed expiry, and a removed subkey.
     events: [&'static str; 3],
@@ -27,8 +33,10 @@ pub(super) struct Subkeys {
 pub(super) const FIELDS: Subkeys = Subkeys {
     type_: Type::Hash,
     keyword: "FIELDS",
-    not_positive: "Number of fields must be a positive integer",
+    noun: "field",
+    bad_count: "Parameter `numFields` should be greater than 0",
     expire_command: b"HPEXPIREAT",
+    persist_command: b"HPERSIST",
     remove_command: b"HDEL",
     events: ["hexpire", "hpersist", "hdel"],
 };
@@ -36,8 +44,10 @@ pub(super) const FIELDS: Subkeys = Subkeys {
 pub(super) const MEMBERS: Subkeys = Subkeys {
     type_: Type::Set,
     keyword: "MEMBERS",
-    not_positive: "Number of members must be a positive integer",
+    noun: "member",
+    bad_count: "Parameter `numMembers` should be greater than 0",
     expire_command: b"SPEXPIREAT",
+    persist_command: b"SPERSIST",
     remove_command: b"SREM",
     events: ["sexpire", "spersist", "srem"],
 };
@@ -46,6 +56,16 @@ pub(super) const MEMBERS: Subkeys = Subkeys {
 pub(super) const MEMBER_EXPIRY: &str = "Expiry of set members";
 /// Likewise for hashes.
 pub(super) const FIELD_EXPIRY: &str = "The expiry of hash fields";
+
+/// The form of a request whose options may precede or follow its subkeys. The text is the command's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Syntax {
+    /// A time follows the key, and the list has names.
+    Expire,
+    Names(&'static str),
+    /// The list has alternating names and values.
+    Pairs(&'static str),
+}
 
 /// The unit of a time argument, and whether the time is relative or absolute.
 #[derive(Clone, Copy)]
@@ -79,6 +99,17 @@ impl TimeUnit {
         at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
     }
 
+    /// Like `parse`, for the argument after an option such as EX.
+    pub(super) fn parse_next(
+        self,
+        cx: &mut DataContext<'_>,
+        args: &mut Args<'_>,
+        name: &'static str,
+    ) -> Result<i64, CommandError> {
+        let time = args.next().ok_or(CommandError::err("missing expire time"))?;
+        self.parse(cx, time, name)
+    }
+
     /// Whether `time` is a number that names a time after `now`. Any other deletes at once, or is an error.
     pub(super) fn is_future(self, time: &[u8], now: UnixMillis) -> bool {
         let present = if self.is_absolute { now.0 } else { 0 };
@@ -88,7 +119,7 @@ impl TimeUnit {
 
 /// The condition under which a subkey's expiry is changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition {
+enum Condition {
     Always,
     Nx,
     Xx,
@@ -99,14 +130,14 @@ pub(super) enum Condition {
 }
 
 impl Condition {
-    pub(super) fn parse(word: &[u8]) -> Option<Condition> {
+    fn parse(word: &[u8]) -> Option<Condition> {
         let words: [(&[u8], Condition); 4] =
             [(b"NX", Condition::Nx), (b"XX", Condition::Xx), (b"GT", Condition::Gt), (b"LT", Condition::Lt)];
         words.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, condition)| condition)
     }
 
     /// The condition of both words together. None if they conflict.
-    pub(super) fn and(self, other: Condition) -> Option<Condition> {
+    fn and(self, other: Condition) -> Option<Condition> {
         use Condition::{Always, Gt, Lt, Xx, XxLt};
         match (self, other) {
             (Always, _) => Some(other),
@@ -136,46 +167,90 @@ pub(super) fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
 }
 
 impl Subkeys {
-    /// Parses the keyword, a count and that many names, from argument `at` to the end of the request. A count above
-    /// `most` gets the same error as a count below one.
-    pub(super) fn parse<'a>(
-        &self,
-        argv: &'a [&'a [u8]],
-        at: usize,
-        most: i64,
-        not_positive: &'static str,
-    ) -> Result<&'a [&'a [u8]], CommandError> {
-        let keyword = self.keyword;
-        if argv.get(at).is_none_or(|word| !word.eq_ignore_ascii_case(keyword.as_bytes())) {
-            return Err(CommandError::err(format!(
-                "Mandatory argument {keyword} is missing or not at the right position"
-            )));
-        }
-        let count = argv.get(at + 1).and_then(|count| number::parse_i64(count)).filter(|&count| count > 0);
-        let count = count.filter(|&count| count <= most).ok_or(CommandError::err(not_positive))?;
-        let names = &argv[at + 2..];
+    /// Parses the keyword, a count and that many names, which directly follow the key and end the request.
+    pub(super) fn parse_counted<'a>(&self, argv: &'a [&'a [u8]]) -> Result<&'a [&'a [u8]], CommandError> {
+        let Subkeys { keyword, noun, .. } = self;
+        let (count, names) = match argv {
+            [_, _, word, count, names @ ..] if word.eq_ignore_ascii_case(keyword.as_bytes()) => (count, names),
+            _ => {
+                let text = format!("Mandatory argument {keyword} is missing or not at the right position");
+                return Err(CommandError::err(text));
+            }
+        };
+        let Some(count) = number::parse_i64(count).filter(|&count| count > 0) else {
+            return Err(CommandError::err(format!("Number of {noun}s must be a positive integer")));
+        };
         if names.len() != count as usize {
-            let noun = keyword.to_ascii_lowercase();
-            return Err(CommandError::err(format!("The `num{noun}` parameter must match the number of arguments")));
+            return Err(CommandError::err(format!("The `num{noun}s` parameter must match the number of arguments")));
         }
         Ok(names)
     }
 
-    /// Like `parse`, with the error of the commands that set no expiry.
-    pub(super) fn parse_counted<'a>(&self, argv: &'a [&'a [u8]], at: usize) -> Result<&'a [&'a [u8]], CommandError> {
-        self.parse(argv, at, i64::MAX, self.not_positive)
+    /// Parses options and the counted list of subkeys, in any order. Returns the list. `option` gets each other word
+    /// with the arguments after it, and returns whether it knows the word.
+    pub(super) fn parse_with_options<'a>(
+        &self,
+        argv: &'a [&'a [u8]],
+        syntax: Syntax,
+        mut option: impl FnMut(&'a [u8], &mut Args<'a>) -> Result<bool, CommandError>,
+    ) -> Result<&'a [&'a [u8]], CommandError> {
+        let keyword = self.keyword;
+        let mut args = Args::new(argv, if syntax == Syntax::Expire { 3 } else { 2 });
+        let mut list = None;
+        while let Some(word) = args.next() {
+            if word.eq_ignore_ascii_case(keyword.as_bytes()) {
+                if list.is_some() {
+                    return Err(CommandError::err(format!("{keyword} keyword specified multiple times")));
+                }
+                let len = self.parse_list_len(&mut args, syntax)?;
+                let start = args.position();
+                list = Some(&argv[start..start + len]);
+                args = Args::new(argv, start + len);
+            } else if !option(word, &mut args)? {
+                return Err(CommandError::err(format!("unknown argument: {}", shown(word))));
+            }
+        }
+        list.ok_or_else(|| CommandError::err(format!("missing {keyword} argument")))
     }
 
-    /// Sets the expiry of the subkeys that meet the condition, and replies. The caller has checked the key's type.
-    /// `word` is the condition as it is propagated.
-    pub(super) fn expire(
-        &self,
-        cx: &mut DataContext<'_>,
-        at: i64,
-        condition: Condition,
-        word: Option<&[u8]>,
-        names: &[&[u8]],
-    ) -> CommandResult {
+    /// Parses the count after the keyword. Returns the number of arguments in the list, which are all present.
+    fn parse_list_len(&self, args: &mut Args<'_>, syntax: Syntax) -> Result<usize, CommandError> {
+        let Subkeys { keyword, noun, .. } = self;
+        let width = match syntax {
+            Syntax::Expire if args.left() < 2 => {
+                let text = format!("{keyword} requires at least num{noun}s and one {noun} argument");
+                return Err(CommandError::err(text));
+            }
+            Syntax::Names(command) | Syntax::Pairs(command) if args.left() == 0 => {
+                return Err(CommandError::Arity(command.into()));
+            }
+            Syntax::Expire | Syntax::Names(_) => 1,
+            Syntax::Pairs(_) => 2,
+        };
+        match args.next().and_then(number::parse_i64).filter(|count| (1..=i64::from(i32::MAX)).contains(count)) {
+            None if syntax == Syntax::Expire => Err(CommandError::err(self.bad_count)),
+            None => Err(CommandError::err(format!("invalid number of {noun}s"))),
+            Some(count) if count as usize > args.left() / width => Err(CommandError::err("wrong number of arguments")),
+            Some(count) => Ok(count as usize * width),
+        }
+    }
+
+    /// HEXPIRE, SEXPIRE and their relatives: sets the expiry of the subkeys that meet the condition, and replies. The
+    /// caller has checked the key's type.
+    pub(super) fn expire(&self, cx: &mut DataContext<'_>, unit: TimeUnit, command: &'static str) -> CommandResult {
+        let at = unit.parse(cx, cx.argv[2], command)?;
+        let mut condition = Condition::Always;
+        // One word suffices for the propagated subkeys, which have met the whole condition.
+        let mut word = None;
+        let names = self.parse_with_options(cx.argv, Syntax::Expire, |option, _| {
+            let Some(given) = Condition::parse(option) else { return Ok(false) };
+            // Only Valkey combines conditions, and it has no expiring members.
+            let may_combine = self.type_ == Type::Hash || word.is_none() || given == condition;
+            let both = condition.and(given).filter(|_| may_combine);
+            condition = both.ok_or(CommandError::err("Multiple condition flags specified"))?;
+            word.get_or_insert(option);
+            Ok(true)
+        })?;
         let key = cx.argv[1];
         let past = is_past(cx, at);
         let limits = set_limits(cx);
@@ -185,7 +260,6 @@ impl Subkeys {
         } else if !past {
             cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
         }
-        self.expire_fields(cx, key, names);
         let clock = cx.db.field_clock().0;
         let mut answers = vec![-2; names.len()];
         let mut changed = Vec::new();
@@ -220,13 +294,6 @@ impl Subkeys {
             self.notify(cx, self.events[0], key, &changed);
         }
         Ok(Outcome::Done)
-    }
-
-    /// Deletes the expired ones among these fields of a hash. As in Redis, a set's members are only skipped.
-    fn expire_fields(&self, cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
-        if self.type_ == Type::Hash {
-            cx.db.expire_fields(key, names.iter().copied());
-        }
     }
 
     /// Removes these subkeys because their new expiry time is in the past, and the key if none remains.
@@ -274,14 +341,13 @@ impl Subkeys {
     /// HPERSIST and SPERSIST. The caller has checked the key's type.
     pub(super) fn reply_persisted(&self, cx: &mut DataContext<'_>) -> CommandResult {
         let key = cx.argv[1];
-        let names = self.parse_counted(cx.argv, 2)?;
-        self.expire_fields(cx, key, names);
+        let names = self.parse_counted(cx.argv)?;
         let answers = self.persist(cx, key, names);
-        if self.type_ == Type::Set && answers.contains(&1) {
-            // A replica would also persist the expired members, which still exist.
+        if answers.contains(&1) {
+            // A replica would also persist the expired subkeys, which still exist.
             let persisted = names.iter().zip(&answers).filter(|(_, answer)| **answer == 1);
             let persisted: Vec<&[u8]> = persisted.map(|(name, _)| *name).collect();
-            self.propagate(cx, &[b"SPERSIST", key], &persisted);
+            self.propagate(cx, &[self.persist_command, key], &persisted);
         }
         cx.reply.array(answers.len());
         for &answer in &answers {
@@ -324,7 +390,7 @@ impl Subkeys {
         if entry.is_some_and(|entry| entry.value_type() != self.type_) {
             return Err(CommandError::WrongType);
         }
-        let names = self.parse_counted(cx.argv, 2)?;
+        let names = self.parse_counted(cx.argv)?;
         cx.reply.array(names.len());
         let mut expiries = Lookup::new(entry.map(Expiries), names.len(), seed);
         for name in names {

@@ -134,6 +134,10 @@ def _is_known_difference(request: str, events: list[str], redis_events: list[str
     # SORT looks up its patterns in another order, and MIGRATE deletes a repeated key only once.
     if command in ("SORT", "MIGRATE") and set(events) == set(redis_events):
         return True
+    # Within one list, Redis before 8.12 announces the pop first.
+    words = request.split(" ")
+    if command in ("LMOVEM", "BLMOVEM") and words[1] == words[2] and sorted(events) == sorted(redis_events):
+        return True
     has_expired = any(event.startswith(("__keyevent@0__:expired", "__keyevent@0__:hexpired")) for event in events)
     if has_expired and any(fnmatchcase(command, pattern) for pattern in OVERLOOK_EXPIRY):
         return True

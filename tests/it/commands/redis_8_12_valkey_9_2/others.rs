@@ -352,3 +352,35 @@ fn a_large_sorted_set_is_a_btree() {
         ...encoding:btree...",
     );
 }
+
+#[test]
+fn a_value_that_is_written_with_a_past_expiry_counts_as_expired() {
+    let config = [("appendonly", "yes"), ("lazyfree-lazy-expire", "yes"), ("lazyfree-lazy-server-del", "no")];
+    let mut node = TestNode::new(&config);
+    let restore = "EVAL \"return redis.call('RESTORE', 'new', 1, redis.call('DUMP', 'c'), 'ABSTTL')\" 0";
+    for request in ["MSET a 1 b 1 c 1", restore, "SET a 2 PXAT 1", "INCREX b PXAT 1", "GETEX c PXAT 1"] {
+        node.ask(request);
+    }
+    // GETEX writes no value.
+    assert!(node.ask("INFO stats").contains("expired_keys:3"));
+    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof")[2..], ["DEL a", "UNLINK b", "UNLINK c"]);
+}
+
+#[test]
+fn hpersist_neither_revives_nor_propagates_an_expired_field() {
+    let mut node = TestNode::new(&[("appendonly", "yes"), ("enable-debug-command", "yes")]);
+    run(
+        &mut node,
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > HSETEX h PX 10 FIELDS 1 expired v
+        (int) 1
+        > HSETEX h EX 10 FIELDS 1 live v
+        (int) 1
+        ~ 20
+        > HPERSIST h FIELDS 2 expired live
+        [(int) -2 (int) 1]",
+    );
+    assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof")[3..], ["HPERSIST h FIELDS 1 live"]);
+}

@@ -1,11 +1,8 @@
 //! Commands for hash field expiration.
 
-use std::borrow::Cow;
-
-use crate::base::shown::shown;
-use crate::base::{UnixMillis, number};
+use crate::base::UnixMillis;
 use crate::commands::subkey_expiry::{
-    Condition, FIELD_EXPIRY, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
+    FIELD_EXPIRY, FIELDS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, Syntax, TimeUnit, is_past,
 };
 use crate::keyspace::Notify;
 use crate::replication::Feature;
@@ -302,36 +299,9 @@ pub(super) const HGETDEL: Command = Command {
     handler: Handler::Data(hgetdel),
 };
 
-/// The request with any options that follow its fields moved before them. Each field takes `width` arguments.
-fn with_fields_last<'a>(argv: &'a [&'a [u8]], width: usize) -> Cow<'a, [&'a [u8]]> {
-    const OPTIONS: [&str; 12] =
-        ["NX", "XX", "GT", "LT", "FNX", "FXX", "EX", "PX", "EXAT", "PXAT", "PERSIST", "KEEPTTL"];
-    let reordered = || {
-        let start = 2 + argv[2..].iter().position(|word| word.eq_ignore_ascii_case(b"FIELDS"))?;
-        let count = usize::try_from(number::parse_i64(argv.get(start + 1)?)?).ok()?;
-        let end = count.checked_mul(width)?.checked_add(start + 2)?;
-        let next = argv.get(end)?;
-        let is_option = OPTIONS.iter().any(|option| next.eq_ignore_ascii_case(option.as_bytes()));
-        let is_repeated = argv[end..].iter().any(|word| word.eq_ignore_ascii_case(b"FIELDS"));
-        (is_option && !is_repeated).then(|| [&argv[..start], &argv[end..], &argv[start..end]].concat())
-    };
-    reordered().map_or(Cow::Borrowed(argv), Cow::Owned)
-}
-
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
-    let argv = &*with_fields_last(cx.argv, 1);
-    let key = cx.argv[1];
-    lookup_before_write(&mut cx.db, key)?;
-    let at = unit.parse(cx, argv[2], name)?;
-    let mut condition = Condition::Always;
-    let mut fields_at = 3;
-    while let Some(both) = argv.get(fields_at).and_then(|word| condition.and(Condition::parse(word)?)) {
-        condition = both;
-        fields_at += 1;
-    }
-    let not_positive = "Parameter `numFields` should be greater than 0";
-    let names = FIELDS.parse(argv, fields_at, i64::from(i32::MAX), not_positive)?;
-    FIELDS.expire(cx, at, condition, (fields_at > 3).then_some(argv[3]), names)
+    lookup_before_write(&mut cx.db, cx.argv[1])?;
+    FIELDS.expire(cx, unit, name)
 }
 
 fn hexpire(cx: &mut DataContext<'_>) -> CommandResult {
@@ -357,20 +327,34 @@ fn hpersist(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn growth_of_hgetex(argv: &[&[u8]], now: UnixMillis) -> Growth {
-    let argv = with_fields_last(argv, 1);
-    let sets_ttl = TimeUnit::of_option(argv[2]).is_some_and(|unit| unit.is_future(argv[3], now));
-    Growth::Value.only_if(sets_ttl)
+    let mut sets_ttl = false;
+    let names = FIELDS.parse_with_options(argv, Syntax::Names("hgetex"), |word, args| {
+        let Some(unit) = TimeUnit::of_option(word) else { return Ok(false) };
+        sets_ttl = unit.is_future(args.required()?, now);
+        Ok(true)
+    });
+    Growth::Value.only_if(names.is_ok() && sets_ttl)
 }
 
 fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let argv = &*with_fields_last(cx.argv, 1);
     let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
-    let unit = TimeUnit::of_option(argv[2]);
-    let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
-    let expire_at = unit.map(|unit| unit.parse(cx, argv[3], "hgetex")).transpose()?;
-    let fields_at = 2 + usize::from(is_persist) + 2 * usize::from(unit.is_some());
-    let names = FIELDS.parse_counted(argv, fields_at)?;
+    let mut is_persist = false;
+    let mut expire_at = None;
+    let names = FIELDS.parse_with_options(cx.argv, Syntax::Names("hgetex"), |word, args| {
+        let unit = TimeUnit::of_option(word);
+        if unit.is_none() && !word.eq_ignore_ascii_case(b"PERSIST") {
+            return Ok(false);
+        }
+        if is_persist || expire_at.is_some() {
+            return Err(CommandError::err("Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"));
+        }
+        match unit {
+            Some(unit) => expire_at = Some(unit.parse_next(cx, args, "hgetex")?),
+            None => is_persist = true,
+        }
+        Ok(true)
+    })?;
     if is_persist || expire_at.is_some_and(|at| !is_past(cx, at)) {
         cx.check_replicas(Feature::FieldExpiry, FIELD_EXPIRY)?;
     }
@@ -423,58 +407,37 @@ struct SetEx<'a> {
 }
 
 impl<'a> SetEx<'a> {
-    fn parse(cx: &mut DataContext<'_>, argv: &'a [&'a [u8]]) -> Result<SetEx<'a>, CommandError> {
-        let mut request = SetEx { presence: Presence::Any, ttl: FieldTtl::Clear, key_must_exist: None, pairs: &[] };
-        let mut has_ttl = false;
-        let mut at = 2;
-        while at < argv.len() {
-            let word = argv[at];
-            if word.eq_ignore_ascii_case(b"FIELDS") {
-                let Some(count) = argv.get(at + 1) else { break };
-                let count = number::parse_i64(count).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-                let count = count.ok_or(CommandError::err("invalid number of fields"))?;
-                request.pairs = &argv[at + 2..];
-                if request.pairs.len() != 2 * count as usize {
-                    break;
-                }
-                return Ok(request);
-            }
-            if word.eq_ignore_ascii_case(b"FNX") || word.eq_ignore_ascii_case(b"FXX") {
-                let presence = if word.eq_ignore_ascii_case(b"FNX") { Presence::None } else { Presence::All };
-                if ![Presence::Any, presence].contains(&std::mem::replace(&mut request.presence, presence)) {
+    fn parse(cx: &mut DataContext<'a>) -> Result<SetEx<'a>, CommandError> {
+        let mut presence = Presence::Any;
+        let mut ttl = None;
+        let mut key_must_exist = None;
+        let pairs = FIELDS.parse_with_options(cx.argv, Syntax::Pairs("hsetex"), |word, args| {
+            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+            let unit = TimeUnit::of_option(word);
+            if is("FNX") || is("FXX") {
+                let given = if is("FNX") { Presence::None } else { Presence::All };
+                // Valkey accepts a repeated condition.
+                if presence != Presence::Any && presence != given {
                     return Err(CommandError::err("Only one of FXX or FNX arguments can be specified"));
                 }
-                at += 1;
-                continue;
-            }
-            if let Some(condition @ (Condition::Nx | Condition::Xx)) = Condition::parse(word) {
-                if request.key_must_exist.replace(condition == Condition::Xx) == Some(condition == Condition::Nx) {
+                presence = given;
+            } else if is("NX") || is("XX") {
+                if key_must_exist == Some(is("NX")) {
                     return Err(CommandError::Syntax);
                 }
-                at += 1;
-                continue;
+                key_must_exist = Some(is("XX"));
+            } else if unit.is_none() && !is("KEEPTTL") {
+                return Ok(false);
+            } else if ttl.is_some() {
+                return Err(CommandError::err("Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"));
+            } else if let Some(unit) = unit {
+                ttl = Some(FieldTtl::At(unit.parse_next(cx, args, "hsetex")?));
+            } else {
+                ttl = Some(FieldTtl::Keep);
             }
-            let unit = TimeUnit::of_option(word);
-            if unit.is_none() && !word.eq_ignore_ascii_case(b"KEEPTTL") {
-                let word = shown(word);
-                return Err(CommandError::err(format!("unknown argument: {word}")));
-            }
-            if has_ttl {
-                let text = "Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified";
-                return Err(CommandError::err(text));
-            }
-            has_ttl = true;
-            request.ttl = match unit {
-                None => FieldTtl::Keep,
-                Some(unit) => {
-                    let Some(time) = argv.get(at + 1) else { break };
-                    at += 1;
-                    FieldTtl::At(unit.parse(cx, time, "hsetex")?)
-                }
-            };
-            at += 1;
-        }
-        Err(CommandError::Arity("hsetex".into()))
+            Ok(true)
+        })?;
+        Ok(SetEx { presence, ttl: ttl.unwrap_or(FieldTtl::Clear), key_must_exist, pairs })
     }
 
     /// Propagates the request as HSET if it sets no expiry and keeps none. Otherwise it gets the form that every server
@@ -508,9 +471,8 @@ impl<'a> SetEx<'a> {
 }
 
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
-    let argv = &*with_fields_last(cx.argv, 2);
     let key = cx.argv[1];
-    let request = SetEx::parse(cx, argv)?;
+    let request = SetEx::parse(cx)?;
     let exists = lookup_before_write(&mut cx.db, key)?.is_some();
     if request.key_must_exist == Some(!exists) {
         cx.reply.int(0);
@@ -594,7 +556,7 @@ fn hgetdel(cx: &mut DataContext<'_>) -> CommandResult {
     let argv = cx.argv;
     let key = cx.argv[1];
     lookup_before_write(&mut cx.db, key)?;
-    let names = FIELDS.parse_counted(argv, 2)?;
+    let names = FIELDS.parse_counted(argv)?;
     cx.db.expire_fields(key, names.iter().copied());
     let removed = take_values(cx, key, names);
     if removed.is_empty() {

@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::{add_members, expire_before_adding, lookup_before_write};
-use crate::base::number::parse_i64;
-use crate::base::shown::shown;
 use crate::commands::elements::set_limits;
 use crate::commands::subkey_expiry::{
-    Condition, MEMBER_EXPIRY, MEMBERS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, TimeUnit, is_past,
+    MEMBER_EXPIRY, MEMBERS, MILLISECONDS, MILLISECONDS_AT, SECONDS, SECONDS_AT, Syntax, TimeUnit, is_past,
 };
 use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::context::Args;
 use crate::state::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::types::hash::FieldTtl;
 use crate::types::subkey;
@@ -155,66 +152,9 @@ pub(super) const SADDEX: Command = Command {
     handler: Handler::Data(saddex),
 };
 
-/// The texts with which a command refuses its list of members.
-struct ListErrors {
-    missing_list: &'static str,
-    bad_count: &'static str,
-}
-
-const SEXPIRE_ERRORS: ListErrors = ListErrors {
-    missing_list: "MEMBERS requires at least nummembers and one member argument",
-    bad_count: "Parameter `numMembers` should be greater than 0",
-};
-const SADDEX_ERRORS: ListErrors = ListErrors {
-    missing_list: "wrong number of arguments for 'saddex' command",
-    bad_count: "invalid number of members",
-};
-
-/// Parses the arguments from `at` on, in any order. Returns the list of members, and passes each other word to
-/// `option`, which returns whether it knows the word.
-fn parse<'a>(
-    argv: &'a [&'a [u8]],
-    at: usize,
-    errors: &ListErrors,
-    mut option: impl FnMut(&'a [u8], &mut Args<'a>) -> Result<bool, CommandError>,
-) -> Result<&'a [&'a [u8]], CommandError> {
-    let mut args = Args::new(argv, at);
-    let mut members = None;
-    while let Some(word) = args.next() {
-        if word.eq_ignore_ascii_case(b"MEMBERS") {
-            if members.is_some() {
-                return Err(CommandError::err("MEMBERS keyword specified multiple times"));
-            }
-            if args.left() < 2 {
-                return Err(CommandError::err(errors.missing_list));
-            }
-            let count = args.next().and_then(parse_i64).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-            let count = count.ok_or(CommandError::err(errors.bad_count))?;
-            let listed = argv[args.position()..].get(..count as usize);
-            members = Some(listed.ok_or(CommandError::err("wrong number of arguments"))?);
-            args = Args::new(argv, args.position() + count as usize);
-        } else if !option(word, &mut args)? {
-            return Err(CommandError::err(format!("unknown argument: {}", shown(word))));
-        }
-    }
-    members.ok_or(CommandError::err("missing MEMBERS argument"))
-}
-
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     lookup_before_write(&mut cx.db, cx.argv[1])?;
-    let at = unit.parse(cx, cx.argv[2], name)?;
-    let mut condition = Condition::Always;
-    let mut condition_word = None;
-    let members = parse(cx.argv, 3, &SEXPIRE_ERRORS, |word, _| {
-        let Some(given) = Condition::parse(word) else { return Ok(false) };
-        if condition != Condition::Always && condition != given {
-            return Err(CommandError::err("Multiple condition flags specified"));
-        }
-        condition = given;
-        condition_word = Some(word);
-        Ok(true)
-    })?;
-    MEMBERS.expire(cx, at, condition, condition_word, members)
+    MEMBERS.expire(cx, unit, name)
 }
 
 /// The arguments of SADDEX.
@@ -230,7 +170,7 @@ impl<'a> Saddex<'a> {
     fn parse(cx: &mut DataContext<'a>) -> Result<Saddex<'a>, CommandError> {
         let mut must_exist = None;
         let mut ttl = None;
-        let members = parse(cx.argv, 2, &SADDEX_ERRORS, |word, args| {
+        let members = MEMBERS.parse_with_options(cx.argv, Syntax::Names("saddex"), |word, args| {
             let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
             let unit = TimeUnit::of_option(word);
             if is("MNX") || is("MXX") {
@@ -243,8 +183,7 @@ impl<'a> Saddex<'a> {
             } else if ttl.is_some() {
                 return Err(CommandError::err("Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"));
             } else if let Some(unit) = unit {
-                let time = args.next().ok_or(CommandError::err("missing expire time"))?;
-                ttl = Some(FieldTtl::At(unit.parse(cx, time, "saddex")?));
+                ttl = Some(FieldTtl::At(unit.parse_next(cx, args, "saddex")?));
             } else {
                 ttl = Some(FieldTtl::Keep);
             }

@@ -240,7 +240,7 @@ impl<'a> NackOptions<'a> {
             }
         }
         if options.ids.is_empty() {
-            return Err(CommandError::Syntax);
+            return Err(CommandError::err("syntax error, expected IDS keyword"));
         }
         Ok(options)
     }

@@ -11,6 +11,7 @@ use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Type, Value};
 use crate::types;
 
 use super::expiration::Expiration;
+use super::set::delete_expired;
 use super::{string_mut, string_of};
 
 pub(super) const DECR: Command = Command {
@@ -418,12 +419,8 @@ fn finish_increx(
     let had_expiry = cx.db.view(key).is_some_and(|entry| entry.expire_at().is_some());
     let at = if options.only_without_expiry && had_expiry { None } else { at };
     if at.is_some_and(|at| cx.has_passed(at)) {
-        let had = cx.db.delete(key);
-        if had {
-            cx.db.modified(key);
-            cx.db.notify(Notify::GENERIC, "del", key);
-            cx.propagate_as(&[b"DEL", key]);
-        }
+        cx.db.keyspace().stats.expired_keys += 1;
+        delete_expired(cx, key, cx.config.lazyfree_lazy_expire);
         return Ok(Outcome::Done);
     }
     let mut digits = itoa::Buffer::new();

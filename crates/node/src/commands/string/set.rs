@@ -386,18 +386,20 @@ fn store(cx: &mut DataContext<'_>, key: &[u8], value: usize, ttl: KeepTtl) {
 }
 
 /// Deletes a key whose new expiry has passed already.
-fn delete_expired(cx: &mut DataContext<'_>, key: &[u8]) {
-    if cx.db.delete(key) {
+pub(super) fn delete_expired(cx: &mut DataContext<'_>, key: &[u8], is_lazy: bool) {
+    if cx.db.delete_by(key, if is_lazy { Freeing::Lazy } else { Freeing::Sync }) {
         cx.db.modified(key);
         cx.db.notify(Notify::GENERIC, "del", key);
-        cx.propagate_as(&[b"DEL", key]);
+        cx.propagate_as(&[if is_lazy { b"UNLINK" } else { b"DEL" }, key]);
     }
 }
 
 /// Sets a key that expires at `at`; one that is already expired is deleted instead.
 fn set_expiring(cx: &mut DataContext<'_>, key: &[u8], value: usize, at: i64) {
     if cx.has_passed(at) {
-        return delete_expired(cx, key);
+        cx.db.keyspace().stats.expired_keys += 1;
+        delete_expired(cx, key, cx.config.lazyfree_lazy_server_del);
+        return;
     }
     store(cx, key, value, KeepTtl::At(at));
     cx.db.notify(Notify::STRING, "set", key);
@@ -561,7 +563,7 @@ fn getex(cx: &mut DataContext<'_>) -> CommandResult {
     let had_expiry = entry.expire_at().is_some();
     reply_string(&mut cx.reply, entry);
     match at {
-        Some(at) if cx.has_passed(at) => delete_expired(cx, key),
+        Some(at) if cx.has_passed(at) => delete_expired(cx, key, cx.config.lazyfree_lazy_expire),
         Some(at) => {
             cx.db.set_expire(key, Some(at));
             cx.db.modified(key);
