@@ -23,6 +23,7 @@ pub fn run(data: &[u8]) -> Transcript {
         password: if settings & 1 == 0 { Vec::new() } else { b"secret".to_vec() },
         offset: (settings & 2 != 0).then_some(ReplOffset(100)),
         is_failover: settings & 4 != 0,
+        accepts_forkless: true,
         cluster: (settings & 8 != 0).then(Default::default),
         ..Greeting::default()
     };
@@ -59,7 +60,7 @@ fn replay(greeting: &Greeting, bytes: &[u8], read_size: usize) -> Option<Transcr
                     }
                     Step::SnapshotEnd => drop(master.end_second()),
                     Step::Continue(_) => assert!(greeting.offset.is_some() && !has_second, "an unrequested resync"),
-                    Step::FullSync { offset, .. } => assert!(offset.0 < i64::MAX as u64),
+                    Step::FullSync { offset, .. } => assert!(offset.is_none_or(|offset| offset.0 < i64::MAX as u64)),
                     _ => {}
                 }
                 // A master that replies before it is asked may preempt a request for the stream.

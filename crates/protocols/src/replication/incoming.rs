@@ -17,8 +17,8 @@ pub enum Destination {
 pub struct Incoming {
     /// The snapshot's replication ID.
     pub replid: String,
-    /// The snapshot's replication offset.
-    pub offset: ReplOffset,
+    /// The snapshot's replication offset. None for a forkless snapshot of Valkey, which records it after the keys.
+    pub offset: Option<ReplOffset>,
     /// Where its bytes go.
     pub destination: Destination,
     /// Whether the old dataset is kept until the whole snapshot is loaded.

@@ -78,8 +78,8 @@ pub enum Step {
     ConnectAgain,
     /// The master has accepted a partial resync. The value is its replication ID, if the reply included one.
     Continue(Option<String>),
-    /// A full sync begins, with the snapshot's replication ID, its offset, and its size if the master knows it.
-    FullSync { replid: String, offset: ReplOffset, size: Option<u64> },
+    /// A full sync begins, with the snapshot's replication ID, and its offset and size if the master knows them.
+    FullSync { replid: String, offset: Option<ReplOffset>, size: Option<u64> },
     /// Bytes of the snapshot.
     Snapshot(Vec<u8>),
     /// The snapshot is complete.
@@ -118,7 +118,7 @@ pub enum Phase {
     /// PSYNC was sent.
     Psync,
     /// A snapshot with this replication ID and offset was announced.
-    SnapshotHeader { replid: String, offset: ReplOffset },
+    SnapshotHeader { replid: String, offset: Option<ReplOffset> },
     /// Receiving a snapshot of known length.
     SnapshotByLength { left: u64 },
     /// Receiving a snapshot that ends with this mark.
@@ -609,7 +609,7 @@ mod tests {
             for part in text.as_bytes().chunks(step) {
                 master.handle_received(NOW, part, &greeting, &mut steps);
             }
-            assert_eq!(steps[0], Step::FullSync { replid: ID.to_owned(), offset: ReplOffset(77), size: None });
+            assert_eq!(steps[0], Step::FullSync { replid: ID.to_owned(), offset: Some(ReplOffset(77)), size: None });
             let bytes: Vec<u8> = steps
                 .iter()
                 .filter_map(|step| if let Step::Snapshot(bytes) = step { Some(bytes) } else { None })

@@ -1,4 +1,5 @@
 use russet_core::base::disk::MemoryDisk;
+use russet_server::state::Action;
 
 use crate::runner::{TestNode, encode, run};
 
@@ -32,6 +33,47 @@ fn start(name: &str, file: &[u8], config: &[(&str, &str)]) -> TestNode {
 
 fn key(name: u8, value: &[u8]) -> Vec<u8> {
     [&[value[0], 1, name], &value[1..]].concat()
+}
+
+/// Plays a Valkey master that sends a forkless snapshot with these AUX fields after its keys.
+fn sync_forkless(replica: &mut TestNode, port: u16, trailing_fields: &[u8]) {
+    let file = file_with_commands();
+    let snapshot = [&file[..file.len() - END.len()], trailing_fields, END].concat();
+    let head = format!("+FULLRESYNC {} -1\r\n${}\r\n", port.to_string().repeat(40), snapshot.len());
+    replica.replicate_from(port, "+OK", &[head.as_bytes(), &snapshot]);
+}
+
+const TRAILING_POSITION: &[u8] = b"\xfa\x0erepl-stream-db\x011\xfa\x0brepl-offset\x03500";
+
+#[test]
+fn a_replica_continues_at_the_offset_after_the_keys_of_a_forkless_snapshot() {
+    let mut replica = TestNode::new(&[]);
+    sync_forkless(&mut replica, 1, TRAILING_POSITION);
+    let link = replica.node.server.replication.master.as_ref().and_then(|master| master.link).expect("a link");
+    replica.node.link_received(link, b"*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n");
+    replica.advance_ms(10);
+    run(&mut replica, "> ROLE\n[slave 127.0.0.1 (int) 1 connected (int) 521]\n> SELECT 1\nOK\n> GET k\n3");
+}
+
+#[test]
+fn a_forkless_snapshot_without_an_offset_is_discarded() {
+    let mut replica = TestNode::new(&[]);
+    sync_forkless(&mut replica, 1, b"");
+    assert!(replica.ask("INFO replication").contains("master_link_status:down"));
+    run(&mut replica, "> SELECT 1\nOK\n> DBSIZE\n(int) 0");
+}
+
+#[test]
+fn only_a_replica_that_can_load_a_forkless_snapshot_offers_to() {
+    for (load, is_offered) in [("on-empty-db", true), ("swapdb", false)] {
+        let mut replica = TestNode::new(&[("repl-diskless-load", load)]);
+        replica.replicate_script(&[]);
+        let is_offer = |action: &Action| {
+            let Action::Send { bytes, .. } = action else { return false };
+            String::from_utf8_lossy(bytes).contains("inband-repl")
+        };
+        assert_eq!(replica.links.iter().flatten().any(is_offer), is_offered, "{load}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What Redis 8.12 and Valkey 9.2 added. The packaged reference servers lack it, so the transcripts run in-process only.
+//! What Redis 8.12 and Valkey 9.2 added. The packaged references lack it, so most transcripts run in-process only.
 
 mod bless;
 mod files;

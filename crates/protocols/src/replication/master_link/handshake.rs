@@ -32,6 +32,9 @@ pub struct Greeting {
     pub is_failover: bool,
     /// Whether this server offers dual-channel sync in Redis's protocol, and whether it offers it in Valkey's.
     pub second_connection: (bool, bool),
+    /// Whether this replica accepts Valkey's forkless snapshots, which have commands between their keys and record their
+    /// offset at their end.
+    pub accepts_forkless: bool,
     /// What this replica does if the master has lost data.
     pub offers: Offers,
     /// The node IDs and settings to send in cluster mode. None outside cluster mode.
@@ -175,7 +178,7 @@ impl Master {
     }
 
     /// Handles the line before a snapshot: `$LENGTH`, or `$EOF:MARK` if the length is unknown.
-    fn handle_snapshot_header(&mut self, line: &str, replid: String, offset: ReplOffset) -> Step {
+    fn handle_snapshot_header(&mut self, line: &str, replid: String, offset: Option<ReplOffset>) -> Step {
         let size = line.strip_prefix('$').and_then(|digits| digits.parse::<u64>().ok());
         let mark = line.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
         if let Some(left) = size {
@@ -370,12 +373,14 @@ impl Master {
             }
             Some("+FULLRESYNC") => {
                 let replid = words.next().filter(|replid| replid.len() == 40);
-                let offset = words.next().and_then(parse_offset);
-                let (Some(replid), Some(offset)) = (replid, offset) else {
+                let offset_word = words.next().unwrap_or_default();
+                let offset = parse_offset(offset_word);
+                let is_forkless = greeting.accepts_forkless && offset_word == "-1";
+                let Some(replid) = replid.filter(|_| offset.is_some() || is_forkless) else {
                     log::warning("Master replied with wrong +FULLRESYNC syntax.");
                     return Some(Step::GiveUp);
                 };
-                log::notice(&format!("Full resync from master: {replid}:{offset}"));
+                log::notice(&format!("Full resync from master: {replid}:{offset_word}"));
                 self.phase = Phase::SnapshotHeader { replid: replid.to_owned(), offset };
                 None
             }
@@ -430,7 +435,7 @@ impl Master {
         if replid.len() != 40 || self.dual_channel_protocol() != Some(Way::Valkey) {
             return Step::GiveUp;
         }
-        self.phase = Phase::SnapshotHeader { replid: (*replid).to_owned(), offset };
+        self.phase = Phase::SnapshotHeader { replid: (*replid).to_owned(), offset: Some(offset) };
         let mut first = Vec::new();
         let mut second = Vec::new();
         write_request(&mut first, &[b"REPLCONF", b"set-rdb-client-id", client.as_bytes()]);
@@ -507,6 +512,7 @@ fn handshake_requests(greeting: &Greeting, loads_directly: bool, offers_compress
     let optional = [
         (redis, "rdb-channel-repl"),
         (valkey, "dual-channel"),
+        (greeting.accepts_forkless, "inband-repl"),
         (keeps_data, "keep-data"),
         (keeps_newer, "keep-newer"),
         (replaces_empty, "replace-empty"),

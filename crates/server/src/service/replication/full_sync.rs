@@ -147,7 +147,7 @@ pub(super) fn is_loaded_directly(keyspace: &mut Keyspace, config: &Config) -> bo
 pub(crate) struct TransferFailed;
 
 /// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master sent it.
-pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, size: Option<u64>) {
+pub(crate) fn begin(server: &mut Server, replid: String, offset: Option<ReplOffset>, size: Option<u64>) {
     let is_direct = is_loaded_directly(&mut server.keyspace, &server.config);
     let what = match size {
         Some(size) => format!("receiving {size} bytes from master"),
@@ -385,8 +385,14 @@ fn flush_dataset(server: &mut Server) {
 /// restarts its AOF if `appendonly` is set, and continues with the stream. On failure, it drops the partially loaded
 /// data and closes the link.
 pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>) {
-    let report = match result {
-        Ok(report) => report,
+    let announced_offset = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref()?.offset);
+    let result = result.and_then(|report| {
+        let missing = BadFormat { offset: report.bytes as usize, what: "the snapshot has no replication offset" };
+        let offset = announced_offset.or_else(|| replica::recorded_offset(&report));
+        Ok((offset.ok_or(LoadError::Format(missing))?, report))
+    });
+    let (offset, report) = match result {
+        Ok(loaded) => loaded,
         Err(error) => {
             let incoming = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref());
             if incoming.is_some_and(|incoming| incoming.has_replaced) {
@@ -407,7 +413,7 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.replid.clone_from(&incoming.replid);
     // Clear `replid2`: the new data do not continue any earlier history of this server.
     server.replication.forget_second();
-    server.replication.log = Log::at(incoming.offset);
+    server.replication.log = Log::at(offset);
     // Forget the slot assignments seen in the old stream, because the skipped part of the stream may have revoked them.
     server.propagation.slot_changes.clear();
     if let Some(cluster) = &mut server.cluster {

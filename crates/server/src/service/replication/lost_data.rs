@@ -228,7 +228,8 @@ pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Re
         return Ok(());
     }
     // Redis and Valkey continue the offset of their RDB file, or begin at zero. A Russet master has checked the PSYNC.
-    let is_behind = master.incoming.as_ref().is_some_and(|incoming| incoming.offset < cx.replication.offset());
+    let offset = master.incoming.as_ref().and_then(|incoming| incoming.offset);
+    let is_behind = offset.is_some_and(|offset| offset < cx.replication.offset());
     if is_suspect {
         refuse(cx, Loss::AllData, REFUSAL_US);
     } else if is_behind && began_empty_field.is_none() {

@@ -1,5 +1,6 @@
 //! The greeting that a replica sends to its master in the handshake.
 
+use crate::config::ReplDisklessLoad;
 use crate::replication::master_link::{ClusterGreeting, Greeting};
 use crate::replication::{Failover, Replication};
 use crate::service::replication::{ReplicationContext, lost_data};
@@ -33,6 +34,9 @@ pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
         replid: replid.to_owned(),
         offset: can_resume.then(|| cx.replication.offset()),
         is_failover,
+        // Commands cannot run on the separate databases of `swapdb`. A replica that protects its data must know the
+        // snapshot's offset before it replaces them.
+        accepts_forkless: config.repl_diskless_load != ReplDisklessLoad::Swapdb && !offers.keeps_data,
         offers,
         cluster: if offers.is_recovering { None } else { cluster_greeting(cx) },
         // The introduction offers to take part in synchronous replication.

@@ -22,7 +22,7 @@ use self::link::takes_stream;
 pub use ack::acknowledge_sync;
 pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, disconnect};
 pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
-pub(crate) use role::{aux_field, follow_configured, restore_history};
+pub(crate) use role::{aux_field, follow_configured, recorded_offset, restore_history};
 pub use role::{drop_copy, follow, follow_moved, promote};
 pub(crate) use stream::awaits_disk;
 pub use stream::{apply, apply_held, before_request, has_more};

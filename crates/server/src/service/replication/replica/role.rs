@@ -1,6 +1,6 @@
 //! Changes of role: following a master, promotion, and the replication history restored at startup.
 
-use crate::base::log;
+use crate::base::{ReplOffset, log};
 use crate::dispatch::redirect::Refusal;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::rdb::LoadReport;
@@ -96,7 +96,7 @@ pub(crate) fn follow_configured(server: &mut Server) {
 /// Restores the replication history recorded in an RDB file. A replica resumes at its offset; a master continues under
 /// a new replication ID, so that its replicas need no full sync.
 pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
-    let offset = aux_field(report, b"repl-offset").and_then(|offset| parse_offset(&offset));
+    let offset = recorded_offset(report);
     let replid = aux_field(report, b"repl-id").filter(|replid| replid.len() == 40);
     let (Some(replid), Some(offset)) = (replid, offset) else { return };
     let has_log_already = server.replication.is_active;
@@ -124,6 +124,11 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
             history::align(&mut server.replication, &server.propagation);
         }
     }
+}
+
+/// The replication offset that a loaded file records.
+pub(crate) fn recorded_offset(report: &LoadReport) -> Option<ReplOffset> {
+    parse_offset(&aux_field(report, b"repl-offset")?)
 }
 
 pub(crate) fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
