@@ -320,8 +320,51 @@ const PATH_HASHES: &[Line] = &[
     ),
 ];
 
-const FAMILIES: &[&[Line]] =
-    &[STRINGS, BITS, LISTS, SETS, HASHES, ZSETS, GEO, HLLS, GENERIC, FIELD_TTLS, LEX, EDGES, STREAMS, PATH_HASHES];
+/// The sets are those of `SETS`, whose commands thus meet members with an expiry.
+const MEMBER_TTLS: &[Line] = &[
+    (Exact, "SADDEX {set} [|MNX|MXX] [|KEEPTTL|EXAT {at}|PXAT {atms}] MEMBERS [1 {small}|2 {member} {small}]"),
+    (Exact, "SADDEX {set} MEMBERS [1 {member}|{index} 1 2] [|MXX|MNX MXX] [|PXAT {atms}|PXAT {edge}|KEEPTTL EX 1]"),
+    (Exact, "SEXPIREAT {set} {at} [|NX|XX|GT|LT] MEMBERS 2 {member} {small}"),
+    (Exact, "SPEXPIREAT [{set}|{any}] [{atms}|70368744177663|70368744177664] MEMBERS 1 {small} [|NX|GT GT|XX LT]"),
+    (Exact, "[SEXPIRE|SPEXPIRE] {set} [0|-1|{edge}] MEMBERS 1 {small}"),
+    (Exact, "[SPERSIST|SEXPIRETIME|SPEXPIRETIME] [{set}|{set}|{any}] MEMBERS [3|3|{index}] {member} {small} {small}"),
+    (Shape, "[STTL|SPTTL] {set} MEMBERS 2 {member} {small}"),
+    (Exact, "SADDEX {set} PXAT {atms} MEMBERS 3 m1 m2 m3"),
+];
+
+const BLESSINGS: &[Line] = &[(Exact, "BLESS [SET|CLEAR] {any} NO-EVICT"), (Exact, "BLESS GET {any}")];
+
+const ZSET_MOVES: &[Line] = &[
+    (Exact, "ZMOVE {zset} [{zset}|{zset}|{any}] [MIN|MAX|BYSCORE {bound} {bound}] [|COUNT {index}]"),
+    (Exact, "BZMOVE {zset} {zset} [MIN|MAX] 0.001 [|COUNT {index}]"),
+    (Exact, "ZMOVEMEMBER {zset} {zset} [||NX|XX] MEMBERS [2|2|{index}] {member} {member} [||NX|XX]"),
+];
+
+const FAMILIES: &[&[Line]] = &[
+    STRINGS,
+    BITS,
+    LISTS,
+    SETS,
+    HASHES,
+    ZSETS,
+    GEO,
+    HLLS,
+    GENERIC,
+    FIELD_TTLS,
+    LEX,
+    EDGES,
+    STREAMS,
+    PATH_HASHES,
+    MEMBER_TTLS,
+    BLESSINGS,
+    ZSET_MOVES,
+];
+
+/// Does the server have this command?
+pub fn has_command(server: &mut Conn, name: &str) -> bool {
+    matches!(server.ask(&["COMMAND", "INFO", name]), Reply::Array(Some(items))
+        if items.iter().all(|item| matches!(item, Reply::Array(Some(_)))))
+}
 
 /// Makes commands that both servers know.
 pub struct Generator {
@@ -347,11 +390,7 @@ impl Generator {
         let mut knows = |line: &Line| {
             let first = line.1.split(' ').next().unwrap_or_default().trim_matches(['[', ']']);
             let names: Vec<&str> = first.split('|').collect();
-            names.iter().all(|name| {
-                *name == "NOSUCH"
-                    || matches!(reference.ask(&["COMMAND", "INFO", name]), Reply::Array(Some(items))
-                        if items.iter().all(|item| matches!(item, Reply::Array(Some(_)))))
-            })
+            names.iter().all(|name| *name == "NOSUCH" || has_command(reference, name))
         };
         let families = families
             .map(|lines| lines.iter().copied().filter(&mut knows).collect())

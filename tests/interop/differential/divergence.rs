@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use russet_core::base::Rng;
 
 use super::commands::Compare::Shape;
-use super::commands::{Generator, Line};
-use super::led_here;
+use super::commands::{Generator, Line, has_command};
 use super::redis_8_10::{ARRAYS, IMPORTS, VECTORS};
+use super::{led_here, redis_8_12_state};
 use crate::client::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
@@ -30,6 +30,9 @@ const REWRITTEN: &[Line] = &[
     (Shape, "HPEXPIRE {hash} [1|0|100000000] [|NX|GT|LT] FIELDS 2 {member} {member}"),
     (Shape, "HSETEX {hash} [|FNX|FXX] [PX 1|EX 100000|PXAT 1] FIELDS 1 {member} {int}"),
     (Shape, "HGETEX {hash} [PX 1|EX 100000|PXAT 1] FIELDS 2 {member} {member}"),
+    (Shape, "SADDEX {set} [|MNX|MXX] [PX 1|EX 100000|PXAT 1] MEMBERS 2 {member} {small}"),
+    (Shape, "SPEXPIRE {set} [1|0|100000000] [|NX|GT|LT] MEMBERS 2 {member} {small}"),
+    (Shape, "SMOVE {set} {set} [m1|m2|{small}]"),
     (Shape, "MSETEX 2 {str} {val} {str} {val} [|NX|XX] [|PX 1|EX 100000|KEEPTTL]"),
     (Shape, "SET {str} {val} [IFEQ|IFNE] {val} [|KEEPTTL]"),
     (Shape, "DELEX {str} [|IFEQ {val}|IFNE {val}]"),
@@ -119,11 +122,13 @@ fn check(leader: &str, follower: &str, further: &[&'static [Line]], unsupported:
     let total = environment::count("RUSSET_DIFF_COMMANDS", 200_000u64).div_ceil(20);
     let context = format!("seed {seed}, {follower} after {leader}");
     let (first, mut master) = start(leader, MASTER, &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    let (_second, mut replica) = start(follower, FOLLOWER, &[]);
     if leader == RUSSET {
-        // Otherwise the newer commands would be refused beside Redis 8.10.
-        assert_eq!(master.ask(&["CONFIG", "SET", "replica-assumed-rdb-version", "15"]).show(), "+OK");
+        // Redis does not announce its version, so its newer commands would be refused.
+        let version = if has_command(&mut replica, "BLESS") { "17" } else { "15" };
+        assert_eq!(master.ask(&["CONFIG", "SET", "replica-assumed-rdb-version", version]).show(), "+OK");
     }
-    let (_second, mut replica) = start(follower, FOLLOWER, &["--replicaof", "127.0.0.1", &first.port().to_string()]);
+    assert_eq!(replica.ask(&["REPLICAOF", "127.0.0.1", &first.port().to_string()]).show(), "+OK");
     await_that(&context, || {
         (replica.ask(&["ROLE"]).texts().contains(&"connected".into())).then_some(()).ok_or(String::new())
     });
@@ -166,7 +171,16 @@ fn await_that(context: &str, mut condition: impl FnMut() -> Result<(), String>) 
 /// # Errors
 /// The first key that differs, with the last commands that named it.
 fn compare(master: &mut Conn, follower: &mut Conn, history: &[Vec<Vec<u8>>]) -> Result<(), String> {
-    let (expected, found) = (contents(master), contents(follower));
+    let has_redis_8_12 = has_command(master, "BLESS") && has_command(follower, "BLESS");
+    let [expected, found] = [master, follower].map(|conn| {
+        let mut contents = contents(conn);
+        if has_redis_8_12 {
+            for (key, content) in &mut contents {
+                *content += &redis_8_12_state(conn, key);
+            }
+        }
+        contents
+    });
     let Some(key) = expected.keys().chain(found.keys()).find(|key| expected.get(*key) != found.get(*key)) else {
         return Ok(());
     };

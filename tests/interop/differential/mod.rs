@@ -14,7 +14,7 @@ mod users;
 
 use crate::client::{Conn, Reply, show_request};
 use crate::server::Server;
-use commands::{Compare, Generator};
+use commands::{Compare, Generator, has_command};
 use russet_core::base::Rng;
 
 use crate::environment;
@@ -64,8 +64,15 @@ const ALLOWED: &[Allowance] = &[
     ),
     (
         "OBJECT",
-        |_, got, wanted| got.show() == "\"listpack\"" && wanted.show() == "\"skiplist\"",
+        |_, got, wanted| {
+            got.show() == "\"listpack\"" && ["\"btree\"", "\"skiplist\""].contains(&wanted.show().as_str())
+        },
         "ZDIFFSTORE packs a result that fits, also when a member that was taken away would not have",
+    ),
+    (
+        "OBJECT",
+        |_, got, wanted| got.show() == "\"btree\"" && wanted.show() == "\"skiplist\"",
+        "a large sorted set is a skiplist before Redis 8.12 and Valkey 9.2",
     ),
 ];
 
@@ -144,6 +151,15 @@ fn read_path_hash(conn: &mut Conn, key: &str) -> Reply {
     Reply::Array(Some(page[1].texts().into_iter().flat_map(read).collect()))
 }
 
+/// A key's blessing and, if it is a set, the expiry of each member.
+fn redis_8_12_state(conn: &mut Conn, key: &str) -> String {
+    let blessing = conn.ask(&["BLESS", "GET", key]).show();
+    let Reply::Array(Some(members)) = conn.ask(&["SMEMBERS", key]).sorted(1) else { return blessing };
+    let mut request = ["SPEXPIRETIME", key, "MEMBERS", &members.len().to_string()].map(Vec::from).to_vec();
+    request.extend(members.into_iter().filter_map(|member| if let Reply::Bulk(name) = member { name } else { None }));
+    format!("{blessing} {}", conn.pipeline(&[request])[0].show())
+}
+
 /// Reads every key of both servers in full.
 fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
     let mut keys = us.ask(&["KEYS", "*"]).texts();
@@ -151,6 +167,7 @@ fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
     keys.sort();
     their_keys.sort();
     assert_eq!(keys, their_keys, "seed {seed}: the keys differ");
+    let has_redis_8_12 = has_command(us, "BLESS") && has_command(them, "BLESS");
     for key in &keys {
         let read = |conn: &mut Conn| {
             let kind = conn.ask(&["TYPE", key]).show();
@@ -171,6 +188,9 @@ fn compare_state(us: &mut Conn, them: &mut Conn, seed: u64) {
         let (ours, theirs) = (read(us), read(them));
         let is_near = ours.0 == "+vectorset" && redis_8_10::is_near(&ours.1, &theirs.1);
         assert!(ours == theirs || is_near, "seed {seed}: {key} is {}, not {}", ours.1.show(), theirs.1.show());
+        if has_redis_8_12 {
+            assert_eq!(redis_8_12_state(us, key), redis_8_12_state(them, key), "seed {seed}: {key}");
+        }
         let expiry = |conn: &mut Conn| match conn.ask(&["PEXPIRETIME", key]) {
             Reply::Int(at) => at,
             other => panic!("seed {seed}: PEXPIRETIME {key} answers {}", other.show()),

@@ -4,7 +4,7 @@
 use russet_core::base::Rng;
 
 use super::commands::Compare::{Exact, Near, Ranked, Shape, Unordered, UnorderedPairs};
-use super::commands::{Generator, Line};
+use super::commands::{Generator, Line, has_command};
 use super::{compare_replies, compare_state};
 use crate::client::{Conn, Reply};
 use crate::environment;
@@ -24,7 +24,6 @@ pub const ARRAYS: &[Line] = &[
     (Exact, "ARGETRANGE [{array}|ring{small}] {place} {place}"),
     (Exact, "ARSCAN {array} {place} {place} [|LIMIT {index}]"),
     (Exact, "[ARLEN|ARCOUNT|ARNEXT] [{array}|ring{small}|{nokey}]"),
-    (Exact, "ARLASTITEMS [{array}|ring{small}] [{index}|{trimlen}] [|REV]"),
     (Exact, "AROP {array} {place} {place} [SUM|MIN|MAX|AND|OR|XOR|USED|MATCH {val}]"),
     (
         Exact,
@@ -32,6 +31,9 @@ pub const ARRAYS: &[Line] = &[
     ),
     (Exact, "COPY [{array}|ring{small}] {array} REPLACE"),
 ];
+
+/// Before Redis 8.12, the reply differs for an array with empty indexes.
+const LAST_ITEMS: &[Line] = &[(Exact, "ARLASTITEMS [{array}|ring{small}] [{index}|{trimlen}] [|REV]")];
 
 /// The sets are small enough that a graph search finds every element.
 pub const VECTORS: &[Line] = &[
@@ -81,7 +83,9 @@ fn arrays_vector_sets_and_imported_hashes_are_answered_and_kept_alike() {
     let servers =
         programs.map(|program| Server::start(program, &["--appendonly", "yes", "--enable-debug-command", "yes"]));
     let [mut us, mut them] = servers.each_ref().map(|server| Conn::new(server.connect()));
-    let mut generator = Generator::of(Rng::new(seed), &mut them, [ARRAYS, VECTORS, IMPORTS].into_iter());
+    let is_redis_8_12 = has_command(&mut them, "BLESS");
+    let families = [ARRAYS, VECTORS, IMPORTS].into_iter().chain(is_redis_8_12.then_some(LAST_ITEMS));
+    let mut generator = Generator::of(Rng::new(seed), &mut them, families);
     compare_replies(&mut generator, [&mut us, &mut them], total, seed);
     compare_state(&mut us, &mut them, seed);
 

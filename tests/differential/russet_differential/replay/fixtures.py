@@ -63,7 +63,13 @@ VALUES: dict[str, Callable[[int], list[str]]] = {
 HISTORIES = {
     "hyperloglog": ["PFCOUNT @"],
     "list": ["LREM @ 1 1", f"LSET @ 1 {'x' * 9000}"],
-    "set": ["SREM @ 4", "SADD @ text", "SEXPIRE @ 30 MEMBERS 1 1; SEXPIRE @ 2000 MEMBERS 1 2"],
+    "set": [
+        "SREM @ 4",
+        "SADD @ text",
+        "SEXPIRE @ 30 MEMBERS 1 1; SEXPIRE @ 2000 MEMBERS 1 2",
+        "SEXPIRE @ 3000 MEMBERS 2 2 3",
+        "BLESS SET @ NO-EVICT",
+    ],
     "hash": ["HDEL @ 4", "HEXPIRE @ 30 FIELDS 1 1", "HEXPIRE @ 2000 FIELDS 1 2"],
     "sorted-set": ["ZREM @ 4", "ZADD @ -0 0 inf 9"],
     "stream": [

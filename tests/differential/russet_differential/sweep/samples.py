@@ -27,13 +27,14 @@ NOT_TRIED = {
     "cluster|setslot cluster|count-failure-reports cluster|cancelslotmigrations",
     "its declaration does not describe its syntax": "vadd",
     "the references lack its module; transcripts cover it": "json.* ft.* bf.* cf.* cms.* topk.* tdigest.* ts.*",
-    "the references predate it; transcripts cover it": "saddex sexpire* spexpire* sttl spttl spersist bless|* zmove* "
-    "bzmove bitrangeintarray ph* acl|*role* acl|digest config|info",
+    "transcripts cover it": "acl|*role* acl|digest config|info",
     "only Russet has it": "cache.* cl.throttle client|async-replication _proxy|* _ft.* _ts.*",
     "it takes seconds": "pfselftest",
     "it needs a state that other tests set up": "client|caching client|import-source object|freq latency|graph "
     "function|restore",
 }
+# The commands of Redis 8.12 and Valkey 9.2, which are tried if a reference has them.
+NEWEST = "saddex sexpire* spexpire* sttl spttl spersist bless|* zmove* bzmove bitrangeintarray ph*"
 
 # Each line creates the keys of a group of commands. `{}` stands for `a` and `b` in turn.
 FIXTURES = {
@@ -45,6 +46,7 @@ FIXTURES = {
     "hash": "HSET {} x 1 y 2 z 3; HEXPIRE a 5000 FIELDS 1 x; HIMPORT PREPARE x x y",
     "hyperloglog": "PFADD {} 1 2 3",
     "list": "RPUSH {} x y z x y z x",
+    "pathhash": "PHMSET {} x FIELDS 2 x 1 y 2 xy FIELDS 1 x 3",
     "set": "SADD {} x y z {}",
     "sorted-set": "ZADD {} 0.5 {} 1 x 2 y 3 z",
     "stream": "XADD {} 1-1 f v; XADD {} 2-1 f v; XADD {} 3-1 f v; XADD {} 4-1 f v; XGROUP CREATE {} g 0; "
@@ -85,7 +87,8 @@ VALUES = {
     "* dst": "dest",
     "* newkey": "dest",
     "* store*key": "dest",
-    "* num[kfi][eid]*": "2",
+    "* num[kfim][eid]*": "2",
+    "* num-members": "2",
     "setbit value": "1",
     "* bit": "1 0",
     "* db": "1 2",
@@ -146,6 +149,10 @@ def reason_not_tried(name: str) -> str | None:
         if any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns.split()):
             return reason
     return None
+
+
+def is_newest(name: str) -> bool:
+    return any(fnmatch.fnmatchcase(name, pattern) for pattern in NEWEST.split())
 
 
 def is_safe(request: Words) -> bool:

@@ -13,6 +13,7 @@ from . import grammar, samples
 from .grammar import Declaration, Words
 
 OPTIONS = ["--enable-debug-command", "yes", "--databases", "4", *IMMEDIATE_SYNC]
+BUS_PROTECTION = "cluster-bus-port-protected-mode"
 BATCH_SIZE = 200
 FINDINGS_SHOWN = 4
 # The replies of these groups describe the server, so only their success is compared.
@@ -49,7 +50,11 @@ def check(russet: Program, references: Sequence[Program], released: Program | No
 
 
 def _launch(program: Program, options: Sequence[str]) -> AbstractContextManager[Server]:
-    return launch(program, [*options, "--cluster-port", str(free_port())])
+    with launch(program) as probe:
+        # Redis 8.12 does not start with an unauthenticated bus, and older servers lack the directive.
+        is_protected = bool(probe.client.call("CONFIG", "GET", BUS_PROTECTION))
+    bus = ["--cluster-port", str(free_port()), *([f"--{BUS_PROTECTION}", "no"] if is_protected else [])]
+    return launch(program, [*options, *bus])
 
 
 def _is_in_sync(master: Server) -> bool:
@@ -70,11 +75,13 @@ def _sweep(clients: Sequence[Client], is_cluster: bool, totals: Counter[str]) ->
             continue
         if samples.reason_not_tried(name):
             totals["commands listed as not tried"] += 1
-        elif not any(name in table for table in tables[1:]):
-            yield f"{name}: no reference has this command, and it is not listed as not tried"
-        else:
+        elif any(name in table for table in tables[1:]):
             totals["commands tried"] += 1
             yield from _try_command(clients, name, declared, totals)
+        elif samples.is_newest(name):
+            totals["commands newer than the references"] += 1
+        else:
+            yield f"{name}: no reference has this command, and it is not listed as not tried"
 
 
 def _try_command(
