@@ -346,3 +346,17 @@ fn a_replica_combines_only_unexpired_members() {
         assert_eq!(node.ask("STTL result MEMBERS 1 expired1"), "[(int) -1]");
     }
 }
+
+#[test]
+fn a_writable_replica_adds_an_expired_member_again_and_does_not_move_one() {
+    run(
+        &mut replica_with_expired_elements(1, 2),
+        "
+        > SADD s expired1 expired1 live1
+        (int) 1
+        > STTL s MEMBERS 3 expired1 expired2 live1
+        [(int) -1 (int) -2 (int) 1000]
+        > SMOVE s other expired2
+        (int) 0",
+    );
+}

@@ -200,9 +200,13 @@ fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<LiveS
     for key in keys {
         lookup(db, key)?;
     }
-    let db = &*db;
+    Ok(view_all(db, keys))
+}
+
+/// Like `lookup_all`, for keys that have been looked up.
+fn view_all<'a>(db: &'a Db<'_>, keys: &[&[u8]]) -> Vec<Option<LiveSet<'a>>> {
     let clock = db.field_clock();
-    Ok(keys.iter().map(|key| LiveSet::of(db.view(key)?, clock)).collect())
+    keys.iter().map(|key| LiveSet::of(db.view(key)?, clock)).collect()
 }
 
 /// A member of a result that has an expiry in at least one source.
@@ -350,11 +354,12 @@ fn reply_combined(cx: &mut DataContext<'_>, operation: Operation) -> CommandResu
 fn store_combined(cx: &mut DataContext<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let destination = cx.argv[1];
     let mut result = SetBuilder::new(set_limits(cx), cx.db.keyspace().hash_seed());
-    // A replica does not skip expired members, so their deletion must precede the request.
     for key in &cx.argv[2..] {
+        // A replica does not skip expired members, so their deletion must precede the request.
         cx.db.expire_due_members(key);
+        lookup(&mut cx.db, key)?;
     }
-    let sets = lookup_all(&mut cx.db, &cx.argv[2..])?;
+    let sets = view_all(&cx.db, &cx.argv[2..]);
     combine(operation, &sets, &mut result);
     let count = result.view().len();
     let expiring = expiring_members(operation, &sets, result.view());

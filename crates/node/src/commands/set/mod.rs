@@ -355,13 +355,34 @@ fn sadd(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 1);
     let key = cx.argv[1];
     expire_before_adding(&mut cx.db, key, &cx.argv[2..]);
-    let added = add_members(cx, key, &cx.argv[2..])?;
+    let mut added = add_members(cx, key, &cx.argv[2..])?;
+    if has_expired_members(&cx.db, key) {
+        added += renew_expired_members(cx, key);
+    }
     if added > 0 {
         cx.db.modified_times(key, added);
         cx.db.notify(Notify::SET, "sadd", key);
     }
     cx.reply.int(added as i64);
     Ok(Outcome::Done)
+}
+
+/// Removes the expiry of those members of an SADD that have expired, and returns their number. Such members remain only
+/// on a writable replica, which may not delete them.
+#[cold]
+fn renew_expired_members(cx: &mut DataContext<'_>, key: &[u8]) -> u64 {
+    let clock = cx.db.field_clock().0;
+    let Some(entry) = cx.db.view(key) else { return 0 };
+    let mut expired: Vec<&[u8]> =
+        cx.argv[2..].iter().copied().filter(|member| !is_live(entry, member, clock)).collect();
+    expired.sort_unstable();
+    expired.dedup();
+    if !expired.is_empty() {
+        expire::set_expiries(cx, key, expired.iter().map(|member| (member, None)));
+        cx.propagate_as(cx.argv);
+        expire::propagate_expiry(cx, key, None, &expired);
+    }
+    expired.len() as u64
 }
 
 fn srem(cx: &mut DataContext<'_>) -> CommandResult {
@@ -381,18 +402,19 @@ fn smove(cx: &mut DataContext<'_>) -> CommandResult {
     let source = cx.argv[1];
     let destination = cx.argv[2];
     let member = cx.argv[3];
-    for key in [source, destination] {
-        expire_members(&mut cx.db, key, &[member]);
-    }
-    let Some(is_member) = lookup_before_write(&mut cx.db, source)?.map(|set| set.contains(member)) else {
+    expire_members(&mut cx.db, source, &[member]);
+    if lookup_before_write(&mut cx.db, source)?.is_none() {
         cx.reply.int(0);
         return Ok(Outcome::Done);
-    };
+    }
     lookup_before_write(&mut cx.db, destination)?;
+    let clock = cx.db.field_clock().0;
+    let is_member = cx.db.view(source).is_some_and(|entry| is_live(entry, member, clock));
     if !is_member || source == destination {
         cx.reply.int(i64::from(is_member));
         return Ok(Outcome::Done);
     }
+    expire_members(&mut cx.db, destination, &[member]);
     let expiry = cx.db.view(source).and_then(|entry| subkey::expiry(entry, member)).flatten();
     let old_expiry = cx.db.view(destination).and_then(|entry| subkey::expiry(entry, member));
     remove_members(cx, source, &[member])?;
