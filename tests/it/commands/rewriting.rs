@@ -28,9 +28,9 @@ fn commands_of_redis_8_12_and_valkey_9_2_are_propagated_in_the_oldest_possible_f
     check_repeated(
         "
         SADDEX s MEMBERS 2 a b -> SADD s a b
-        SADDEX s EX 10 MEMBERS 2 b c -> SADD s b c; SPEXPIREAT s 1700000010000 MEMBERS 2 b c
+        SADDEX s EX 10 MEMBERS 2 b c -> SADDEX s PXAT 1700000010000 MEMBERS 2 b c
         SADDEX s MEMBERS 2 a b -> SPERSIST s MEMBERS 1 b
-        SEXPIRE s 5 NX MEMBERS 2 a c -> SPEXPIREAT s 1700000005000 MEMBERS 1 a
+        SEXPIRE s 5 NX MEMBERS 2 a c -> SPEXPIREAT s 1700000005000 NX MEMBERS 1 a
         SEXPIRE s 0 MEMBERS 1 b -> SREM s b
         ZADD z 1.5 a 2 b -> ZADD z 1.5 a 2 b
         ZMOVE z y MIN -> ZREM z a; ZADD y 1.5 a
@@ -56,7 +56,7 @@ fn field_expiries_are_propagated_as_absolute_times() {
         HEXPIRE h 100 NX FIELDS 1 a ->
         HINCRBYFLOAT h a 1 -> HSETEX h KEEPTTL FIELDS 1 a 3.5
         HINCRBYFLOAT h b 1 -> HSET h b 4
-        HPERSIST h FIELDS 2 a nosuch -> HPERSIST h FIELDS 2 a nosuch
+        HPERSIST h FIELDS 2 a nosuch -> HPERSIST h FIELDS 1 a
         HPERSIST h FIELDS 1 a ->
         HPEXPIRE h 0 FIELDS 2 a b -> HDEL h a; HDEL h b
         HGETEX h EX 10 FIELDS 2 c nosuch -> HPEXPIREAT h 1700000010000 FIELDS 2 c nosuch
