@@ -326,7 +326,7 @@ const MEMBER_TTLS: &[Line] = &[
     (Exact, "SADDEX {set} MEMBERS [1 {member}|{index} 1 2] [|MXX|MNX MXX] [|PXAT {atms}|PXAT {edge}|KEEPTTL EX 1]"),
     (Exact, "SEXPIREAT {set} {at} [|NX|XX|GT|LT] MEMBERS 2 {member} {small}"),
     (Exact, "SPEXPIREAT [{set}|{any}] [{atms}|70368744177663|70368744177664] MEMBERS 1 {small} [|NX|GT GT|XX LT]"),
-    (Exact, "[SEXPIRE|SPEXPIRE] {set} [0|-1|{edge}] MEMBERS 1 {small}"),
+    (Exact, "[SEXPIRE|SPEXPIRE] {set} [0|-1|x|9223372036854775807] MEMBERS 1 {small}"),
     (Exact, "[SPERSIST|SEXPIRETIME|SPEXPIRETIME] [{set}|{set}|{any}] MEMBERS [3|3|{index}] {member} {small} {small}"),
     (Shape, "[STTL|SPTTL] {set} MEMBERS 2 {member} {small}"),
     (Exact, "SADDEX {set} PXAT {atms} MEMBERS 3 m1 m2 m3"),
@@ -336,7 +336,6 @@ const BLESSINGS: &[Line] = &[(Exact, "BLESS [SET|CLEAR] {any} NO-EVICT"), (Exact
 
 const ZSET_MOVES: &[Line] = &[
     (Exact, "ZMOVE {zset} [{zset}|{zset}|{any}] [MIN|MAX|BYSCORE {bound} {bound}] [|COUNT {index}]"),
-    (Exact, "BZMOVE {zset} {zset} [MIN|MAX] 0.001 [|COUNT {index}]"),
     (Exact, "ZMOVEMEMBER {zset} {zset} [||NX|XX] MEMBERS [2|2|{index}] {member} {member} [||NX|XX]"),
 ];
 

@@ -42,6 +42,7 @@ const REWRITTEN: &[Line] = &[
     (Shape, "[BLPOP|BRPOP] {list} {list} 0.001"),
     (Shape, "BLMOVE {list} {list} LEFT RIGHT 0.001"),
     (Shape, "[BZPOPMIN|BZPOPMAX] {zset} 0.001"),
+    (Shape, "BZMOVE {zset} {zset} [MIN|MAX] 0.001 [|COUNT {small}]"),
     (Shape, "BLMPOP 0.001 2 {list} {list} RIGHT COUNT {small}"),
     (Shape, "BZMPOP 0.001 2 {zset} {zset} MIN COUNT {small}"),
     (Shape, "SORT [{set}|{zset}|{list}] BY [nosort|s*|h*->m1] [|LIMIT 0 2] [|ALPHA] STORE {list}"),
@@ -204,6 +205,7 @@ fn contents(conn: &mut Conn) -> BTreeMap<String, String> {
     for ((key, probe), reply) in owners.into_iter().zip(conn.pipeline(&requests)) {
         *contents.entry(key.clone()).or_default() += &match reply {
             Reply::Error(_) => "-".to_owned(),
+            _ if probe.starts_with("SMEMBERS") => reply.sorted(1).show(),
             _ if probe.starts_with("HGETALL") => reply.sorted(2).show(),
             Reply::Array(Some(times)) if probe.starts_with("HPEXPIRETIME") => {
                 format!("{:?}", times.into_iter().map(|at| at.min(FIELD_EXPIRY_MAX)).collect::<Vec<_>>())
@@ -217,11 +219,12 @@ fn contents(conn: &mut Conn) -> BTreeMap<String, String> {
 }
 
 /// The requests that read a value. A digest omits pending entries, and in Valkey the TTLs of fields. Redis's digest of
-/// an array visits every index.
+/// an array visits every index, and that of a set with expiring members differs from Russet's.
 fn probes(type_: &str) -> &'static [&'static str] {
     match type_ {
         "+array" => &["ARSCAN {} 0 18446744073709551614", "ARNEXT {}"],
         "+hash" => &["HGETALL {}", "HPEXPIRETIME {} FIELDS 10 m0 m1 m2 m3 m4 m5 m6 m7 m8 m9"],
+        "+set" => &["SMEMBERS {}"],
         "+stream" => &["DEBUG DIGEST-VALUE {}", "XPENDING {} g", "XPENDING {} h"],
         "+zset" => &["ZRANGE {} 0 -1 WITHSCORES"],
         _ => &["DEBUG DIGEST-VALUE {}"],

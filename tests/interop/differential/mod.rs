@@ -28,6 +28,12 @@ const ALLOWED: &[Allowance] = &[
         |argv, got, wanted| argv.len() == 2 && argv[1] == b"CAT" && got.texts().starts_with(&wanted.texts()),
         "Russet also lists the categories of newer types and of modules",
     ),
+    ("NOSUCH", |argv, _, _| argv.len() == 1, "an unknown command without arguments has the text of Redis 8.2"),
+    (
+        "ZMOVE",
+        |_, got, wanted| got.show() == "-ERR syntax error" && wanted.show().contains("wrong number of arguments"),
+        "a missing bound of BYSCORE is a syntax error",
+    ),
     ("BITCOUNT", |argv, _, _| argv.len() == 3, "a start without an end is accepted, as in Valkey"),
     (
         "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HGETEX HSETEX",
