@@ -323,7 +323,7 @@ const PATH_HASHES: &[Line] = &[
 /// The sets are those of `SETS`, whose commands thus meet members with an expiry.
 const MEMBER_TTLS: &[Line] = &[
     (Exact, "SADDEX {set} [|MNX|MXX] [|KEEPTTL|EXAT {at}|PXAT {atms}] MEMBERS [1 {small}|2 {member} {small}]"),
-    (Exact, "SADDEX {set} MEMBERS [1 {member}|{index} 1 2] [|MXX|MNX MXX] [|PXAT {atms}|PXAT {edge}|KEEPTTL EX 1]"),
+    (Exact, "SADDEX {set} MEMBERS [1 {member}|{index} 1 2] [|MXX|MNX MXX] [|PXAT {atms}|PXAT {edge}|KEEPTTL EXAT 1]"),
     (Exact, "SEXPIREAT {set} {at} [|NX|XX|GT|LT] MEMBERS 2 {member} {small}"),
     (Exact, "SPEXPIREAT [{set}|{any}] [{atms}|70368744177663|70368744177664] MEMBERS 1 {small} [|NX|GT GT|XX LT]"),
     (Exact, "[SEXPIRE|SPEXPIRE] {set} [0|-1|x|9223372036854775807] MEMBERS 1 {small}"),

@@ -32,8 +32,8 @@ pub struct Greeting {
     pub is_failover: bool,
     /// Whether this server offers dual-channel sync in Redis's protocol, and whether it offers it in Valkey's.
     pub second_connection: (bool, bool),
-    /// Whether this replica accepts Valkey's forkless snapshots, which have commands between their keys and record their
-    /// offset at their end.
+    /// Whether this replica accepts Valkey's forkless snapshots, which have commands between their keys and record
+    /// their offset at their end.
     pub accepts_forkless: bool,
     /// What this replica does if the master has lost data.
     pub offers: Offers,
