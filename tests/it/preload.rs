@@ -79,6 +79,31 @@ fn the_superseded_files_can_still_be_loaded() {
 }
 
 #[test]
+fn a_leftover_directive_destroys_no_file_that_an_earlier_start_has_kept() {
+    let mut disk = disk_with_backups();
+    for start in 1..=3 {
+        let mut node = TestNode::start_on(disk, &[("preload-file", BACKUPS[0])]);
+        node.ask(&format!("SET k {start}"));
+        assert_eq!(node.ask("SAVE"), "OK");
+        disk = node.host.disk.after_crash();
+    }
+    for (suffix, value) in [("", "own"), ("-2", "1"), ("-3", "2")] {
+        let kept = format!("rdb:dump.rdb.superseded{suffix}");
+        assert_eq!(TestNode::start_on(disk.after_crash(), &[("preload-file", &kept)]).ask("GET k"), value);
+    }
+}
+
+#[test]
+fn an_incomplete_backup_is_neither_loaded_nor_truncated() {
+    let disk = disk_with_backups();
+    disk.put(Path::new("backup/single.aof"), b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n*3\r\n$3\r\nSE");
+    let before = files_below(&disk, "backup/");
+    let node = TestNode::start_on(disk, &[("preload-file", "aof:backup/single.aof")]);
+    assert_eq!(node.exit_code, Some(1));
+    assert_eq!(files_below(&node.host.disk, "backup/"), before);
+}
+
+#[test]
 fn a_missing_or_damaged_backup_stops_the_start_and_changes_no_file() {
     for backup in ["rdb:missing.rdb", "aof:missing.aof", "rdb:bad", "aof:bad", "aof:bad.manifest", "aof:lost.manifest"]
     {

@@ -57,14 +57,15 @@ pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> R
 ///
 /// # Errors
 /// If the thread cannot be started.
-pub(super) fn begin_aof(server: &mut Server, files: Vec<FileToLoad>, total_bytes: u64) -> Result<bool, LoadError> {
+pub(super) fn begin_aof(
+    server: &mut Server,
+    files: Vec<FileToLoad>,
+    total_bytes: u64,
+    torn_end: TornEnd,
+) -> Result<bool, LoadError> {
     if files.is_empty() {
         return Ok(false);
     }
-    let torn_end = TornEnd {
-        truncate: server.config.aof_load_truncated,
-        corrupt_max: server.config.aof_load_corrupt_tail_max_size.max(0) as u64,
-    };
     // Expired keys are kept until all commands are replayed: a later command may extend a key's TTL.
     let options = LoadOptions { drop_before: None, ..load_options(server) };
     let source = AofSource::new(server.host.disk(), files, options, torn_end, server.config.proto_max_bulk_len);

@@ -110,14 +110,26 @@ pub(super) fn keep_aof(cx: &mut PersistenceContext<'_>, cause: &str) -> Result<(
     Ok(())
 }
 
-/// Like `keep_rdb`, unless `loaded` is the RDB file or its second name.
-pub(super) fn keep_rdb_unless_loaded(cx: &PersistenceContext<'_>, loaded: &Path) {
+/// Like `keep_rdb`, for an RDB file that `loaded` does not continue. Its data may exist nowhere else, so the files that
+/// earlier starts have kept stay, and a failure is an error.
+pub(super) fn keep_rdb_unless_loaded(cx: &PersistenceContext<'_>, loaded: &Path) -> Result<(), LoadError> {
     let disk = cx.host.disk();
-    let loaded = disk.absolute(loaded);
-    let rdb = disk.absolute(&rdb_path(cx.config));
-    if loaded != rdb && loaded != rdb.with_added_extension(SUPERSEDED) {
-        keep_rdb(cx);
+    let rdb = rdb_path(cx.config);
+    if disk.absolute(loaded) == disk.absolute(&rdb) || disk.size(&rdb).is_err() {
+        return Ok(());
     }
+    let mut kept = rdb.with_added_extension(SUPERSEDED);
+    let mut number = 1;
+    while disk.size(&kept).is_ok() {
+        number += 1;
+        kept = rdb.with_added_extension(format!("{SUPERSEDED}-{number}"));
+    }
+    if let Err(error) = disk.link(&rdb, &kept) {
+        let text = format!("Cannot keep {} as {}: {}. Move it away.", rdb.display(), kept.display(), reason(&error));
+        return Err(LoadError::Unwanted(text));
+    }
+    log::notice(&format!("The older snapshot is kept as {}", kept.display()));
+    Ok(())
 }
 
 /// Gives the RDB file, if there is one, a second name, which the next save does not replace.

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::base::disk::{self, parent, reason};
 use crate::base::{Host, MonoTime, log};
 use crate::keyspace::{Keyspace, OnExisting, indexes};
-use crate::persistence::aof::{Aof, AofState, CommandBatch, FileToLoad, Manifest, path_of};
+use crate::persistence::aof::{Aof, AofState, CommandBatch, FileToLoad, Manifest, TornEnd, path_of};
 use crate::persistence::claims::Claimant;
 use crate::persistence::last_run::LastRun;
 use crate::persistence::rdb::{LoadError, LoadReport, REDIS_8_STREAM, REDIS_STREAM};
@@ -49,7 +49,11 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     let disk = server.host.disk();
     let aof = &server.persistence.aof;
     let (files, total_bytes) = FileToLoad::all(&*disk, &aof.manifest, |name| disk.absolute(&aof.names.path(name)))?;
-    decoder::begin_aof(server, files, total_bytes)
+    let torn_end = TornEnd {
+        truncate: server.config.aof_load_truncated,
+        corrupt_max: server.config.aof_load_corrupt_tail_max_size.max(0) as u64,
+    };
+    decoder::begin_aof(server, files, total_bytes, torn_end)
 }
 
 /// Reads the manifest, if there is one. Logs the reason and returns false if it is unreadable or invalid.

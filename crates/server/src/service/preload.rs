@@ -9,7 +9,7 @@ use crate::base::disk::{self, parent, reason};
 use crate::base::log;
 use crate::config::Config;
 use crate::keyspace::OnExisting;
-use crate::persistence::aof::{AofState, FileToLoad, Lineage, Manifest, Relation, path_of};
+use crate::persistence::aof::{AofState, FileToLoad, Lineage, Manifest, Relation, TornEnd, path_of};
 use crate::persistence::rdb::LoadError;
 use crate::service::PersistenceContext;
 use crate::state::Server;
@@ -63,7 +63,8 @@ impl Backup {
                     manifest.adopt_base(path.file_name().unwrap_or_default().as_encoded_bytes());
                 }
                 let (files, total_bytes) = FileToLoad::all(&*disk, &manifest, |name| parent(path).join(path_of(name)))?;
-                decoder::begin_aof(server, files, total_bytes)?
+                // A backup is never repaired in place, and an incomplete one is refused.
+                decoder::begin_aof(server, files, total_bytes, TornEnd { truncate: false, corrupt_max: 0 })?
             }
         };
         if has_begun { Ok(()) } else { Err(refusal("it has no data files")) }
@@ -72,10 +73,10 @@ impl Backup {
     /// Makes the loaded data the server's own, so that a start without the directive finds them.
     ///
     /// # Errors
-    /// If the AOF is enabled and cannot be written.
+    /// If the server's own files cannot be kept, or the AOF is enabled and cannot be written.
     pub(super) fn adopt(&self, server: &mut Server) -> Result<(), LoadError> {
         let cx = &mut PersistenceContext::of(server);
-        lineage::keep_rdb_unless_loaded(cx, self.path());
+        lineage::keep_rdb_unless_loaded(cx, self.path())?;
         cx.persistence.aof.lineage = Lineage { relation: Some(Relation::Diverged), unchanged_at: None };
         if !cx.config.appendonly {
             cx.persistence.rdb_scheduled = !cx.config.save.0.is_empty();
