@@ -211,6 +211,8 @@ pub struct Master {
     pub proves_sync: bool,
     /// Whether the last handshake has shown that the master runs Redis, and neither Valkey nor Russet.
     pub is_redis: bool,
+    /// Whether the stream that the last partial resync has continued may contain writes that Redis has executed.
+    pub continues_redis_writes: bool,
     /// Whether the link ended with a clean EOF. Meaningful only while `has_ended` is set.
     pub has_eof: bool,
     /// Whether the last established link ended with a clean EOF that proves this replica has all acknowledged writes.
@@ -277,6 +279,7 @@ impl Master {
             loads_directly: false,
             proves_sync: false,
             is_redis: false,
+            continues_redis_writes: false,
             has_eof: false,
             has_complete_stream: false,
             ack_link: AckLink::default(),

@@ -60,6 +60,8 @@ const APPLIED_MAX: usize = 1000;
 
 /// Redis's minimum backlog size. A setting at or below it means that nothing is retained for disconnected replicas.
 pub const BACKLOG_MIN: u64 = 16 << 10;
+/// The last word of `+CONTINUE` to a Russet replica, if the master has `Replication::has_redis_writes`.
+pub const REDIS_WRITES_WORD: &str = "redis-stream";
 
 /// A replication ID that preceded `replid2`.
 struct EarlierReplid {
@@ -136,7 +138,7 @@ pub struct Replication {
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,
     /// Whether the master's stream may contain writes that Redis has executed. The stream of a Russet master does if
-    /// that master forwards Redis's stream, or has replaced Redis in a failover. Only a full sync resets it.
+    /// that master forwards Redis's stream, or has replaced Redis in a failover. Each sync takes it from the master.
     pub has_redis_writes: bool,
     /// The number of connections to masters that have been attempted.
     pub links_made: u64,

@@ -56,7 +56,8 @@ const RUSSET_REPLY: &str = "+OK";
 fn an_aof_is_replayed_with_the_results_of_its_server() {
     let cases = [
         (REDIS, CURRENT),
-        (Layout { base: None, has_offsets: true }, CURRENT),
+        // Russet keeps the offsets of a manifest of Redis, also when it rewrites the base.
+        (Layout { base: None, has_offsets: true }, LEGACY),
         (RUSSET, LEGACY),
         (Layout { base: None, has_offsets: false }, LEGACY),
         // A backup has offsets.
@@ -129,6 +130,16 @@ fn a_replica_notices_that_redis_has_replaced_its_master() {
 
     follow(&mut replica, 3, RUSSET_REPLY, &[&full_sync(RUSSET_SNAPSHOT), &stream_of(WRITES)]);
     assert_eq!(probe(&mut replica), LEGACY);
+}
+
+#[test]
+fn a_replica_asks_the_successor_of_redis_which_results_it_has() {
+    for (reply, expected) in [("+CONTINUE\r\n", LEGACY), ("+CONTINUE redis-stream\r\n", CURRENT)] {
+        let mut replica = TestNode::new(&[]);
+        follow(&mut replica, 1, REDIS_REPLY, &[&full_sync(REDIS_SNAPSHOT)]);
+        follow(&mut replica, 2, RUSSET_REPLY, &[reply.as_bytes(), &stream_of(WRITES)]);
+        assert_eq!(probe(&mut replica), expected, "{reply}");
+    }
 }
 
 #[test]

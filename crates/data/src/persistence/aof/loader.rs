@@ -144,8 +144,8 @@ pub struct AofSource {
     last_known_position: Option<Position>,
     /// Whether the checksum matches, which validates `position`.
     is_intact: bool,
-    /// Whether the base has RDB data that Redis 8.12 or later cannot have written.
-    has_other_base: bool,
+    /// Whether the base has RDB data that Redis 8.12 or later has written.
+    has_redis_base: bool,
     checksum: SharedChecksum,
     pub(crate) workers: Option<Workers>,
 }
@@ -172,7 +172,7 @@ impl AofSource {
             position: None,
             last_known_position: None,
             is_intact: false,
-            has_other_base: false,
+            has_redis_base: false,
             checksum: SharedChecksum::default(),
             workers: None,
         }
@@ -271,7 +271,7 @@ impl AofSource {
             Section::Commands(mut reader) => match reader.next_batch() {
                 Ok(mut batch) => {
                     // Russet records offsets too, in backups and after it has adopted a manifest of Redis.
-                    batch.is_from_redis = file.has_start_offset && !self.has_other_base;
+                    batch.is_from_redis = file.has_start_offset && self.has_redis_base;
                     self.current = Some(OpenFile { file: file.clone(), section: Section::Commands(reader) });
                     Some(Loaded::Commands(batch))
                 }
@@ -285,7 +285,7 @@ impl AofSource {
 
     /// Logs the end of a file's RDB data, and adds their report to that of the whole AOF.
     fn add_rdb_report(&mut self, report: LoadReport) {
-        self.has_other_base = !report.is_from_redis_8_12();
+        self.has_redis_base = report.is_from_redis_8_12();
         self.report.pinned = report.pinned;
         self.report.keys_loaded += report.keys_loaded;
         self.report.keys_expired += report.keys_expired;

@@ -531,7 +531,9 @@ fn xsetid(cx: &mut DataContext<'_>) -> CommandResult {
         stream.entries_added = added.unwrap_or(stream.entries_added);
         stream.max_deleted_id = max_deleted.unwrap_or(stream.max_deleted_id);
     })?;
-    limit_entries_read(cx, key)?;
+    if !cx.db.keyspace().uses_legacy_results() {
+        limit_entries_read(cx, key)?;
+    }
     cx.db.count_changes(1);
     cx.db.notify(Notify::STREAM, "xsetid", key);
     cx.reply.ok();

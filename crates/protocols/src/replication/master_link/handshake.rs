@@ -7,7 +7,7 @@
 use crate::base::{MonoTime, PinnedDatabases, ReplOffset, log};
 use crate::replication::early::Way;
 use crate::replication::sync_replication::wire::Introduction;
-use crate::replication::{Feature, compression};
+use crate::replication::{Feature, REDIS_WRITES_WORD, compression};
 
 use super::{Compression, MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
 
@@ -394,6 +394,7 @@ impl Master {
             // `+CONTINUE` is valid only in reply to a request for a partial resync.
             Some("+CONTINUE") if greeting.offset.is_some() && !self.uses_dual_channel() => {
                 log::notice("Successful partial resynchronization with master.");
+                self.continues_redis_writes = self.is_redis || line.ends_with(REDIS_WRITES_WORD);
                 self.phase = Phase::Connected;
                 Some(Step::Continue(words.next().filter(|replid| replid.len() == 40).map(str::to_owned)))
             }

@@ -25,7 +25,7 @@ use crate::base::disk::reason;
 use crate::base::{Account, Host, MonoTime, ReplOffset, log};
 use crate::replication::compression::CAPABILITY;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
-use crate::replication::{Absent, DiskQueue, Replication};
+use crate::replication::{Absent, DiskQueue, REDIS_WRITES_WORD, Replication};
 use crate::service::replication::{DISCARD_OUTPUT, ReplicationContext};
 use crate::state::client::address::host_of;
 use crate::state::client::wake::unblock_client;
@@ -124,7 +124,7 @@ pub fn begin_stream(
                  offset {}.",
                 offset + 1
             ));
-            Some(continue_line(replication.replicas.of(client, now), &replication.replid))
+            Some(continue_line(replication.replicas.of(client, now), &replication.replid, replication.has_redis_writes))
         }
         Some(Err(why)) => {
             log::notice(&why);
@@ -151,14 +151,15 @@ pub fn begin_stream(
 }
 
 /// The reply that accepts a partial resync.
-fn continue_line(replica: &Replica, replid: &str) -> String {
-    if replica.compression().is_some() {
+fn continue_line(replica: &Replica, replid: &str, has_redis_writes: bool) -> String {
+    let line = if replica.compression().is_some() {
         format!("CONTINUE {replid} {CAPABILITY}")
     } else if replica.capa_psync2 {
         format!("CONTINUE {replid}")
     } else {
         "CONTINUE".to_owned()
-    }
+    };
+    if has_redis_writes && replica.capa_russet { format!("{line} {REDIS_WRITES_WORD}") } else { line }
 }
 
 /// Returns `offset` if the replica of `client` can resume there.

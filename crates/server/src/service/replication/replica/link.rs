@@ -299,7 +299,8 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
         Step::ConnectAgain => open_second_connection(&mut ReplicationContext::of(server)),
         Step::Continue(replid) => {
             let replication = &mut server.replication;
-            replication.has_redis_writes |= replication.master.as_ref().is_some_and(|master| master.is_redis);
+            replication.has_redis_writes =
+                replication.master.as_ref().is_some_and(|master| master.continues_redis_writes);
             resume(&mut ReplicationContext::of(server), replid);
         }
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
