@@ -754,6 +754,7 @@ fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'st
         for (score, member) in &members {
             cx.propagate_as(&[b"ZADD", destination, number::format_shortest(*score).as_bytes(), member]);
         }
+        super::generic::propagate_blessing(cx, destination);
     }
     cx.reply.int(members.len() as i64);
     Ok(Outcome::Done)

@@ -71,6 +71,25 @@ fn a_copy_has_the_blessing_of_its_source() {
 }
 
 #[test]
+fn a_blessing_is_propagated_with_a_stored_result_that_replaces_its_command() {
+    let config = [("appendonly", "yes")];
+    let polygon = "GEOSEARCHSTORE d places BYPOLYGON 3 0 0 5 0 0 5";
+    for (request, blessing) in [("SORT l BY w* ALPHA STORE d", "[NO-EVICT]"), (polygon, "[NO-EVICT]"), (polygon, "[]")]
+    {
+        let mut node = TestNode::new(&config);
+        for setup in ["RPUSH l a b", "GEOADD places 1 1 m", "SET d v"] {
+            node.ask(setup);
+        }
+        if blessing != "[]" {
+            node.ask("BLESS SET d NO-EVICT");
+        }
+        assert!(node.ask(request).starts_with("(int)"));
+        let mut restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
+        assert_eq!([node.ask("BLESS GET d"), restarted.ask("BLESS GET d")], [blessing; 2], "{request}");
+    }
+}
+
+#[test]
 fn no_policy_evicts_a_blessed_key_and_each_finds_the_others() {
     let policies = "allkeys-lru allkeys-lfu allkeys-random allkeys-s3fifo allkeys-adaptive volatile-lru volatile-ttl volatile-random";
     for policy in policies.split(' ') {

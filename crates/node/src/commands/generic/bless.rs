@@ -134,6 +134,13 @@ const HELP: Command = Command {
     }),
 };
 
+/// Propagates the blessing of a key whose new value has been propagated as a deletion and further writes.
+pub(in crate::commands) fn propagate_blessing(cx: &mut DataContext<'_>, key: &[u8]) {
+    if cx.db.view(key).is_some_and(|entry| entry.is_blessed()) {
+        cx.propagate_as(&[b"BLESS", b"SET", key, b"NO-EVICT"]);
+    }
+}
+
 fn check_flag(word: &[u8]) -> Result<(), CommandError> {
     if word.eq_ignore_ascii_case(b"NO-EVICT") { Ok(()) } else { Err(CommandError::Syntax) }
 }

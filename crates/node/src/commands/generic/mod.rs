@@ -8,6 +8,8 @@ pub(super) mod object;
 pub(in crate::commands) mod scan;
 mod sort;
 
+pub(super) use bless::propagate_blessing;
+
 use crate::keyspace::{Db, DbIndex, Freeing, KeepTtl, Notify, cache_stats};
 use crate::resp::CommandError;
 use crate::spec::*;

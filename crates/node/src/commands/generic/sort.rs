@@ -285,10 +285,12 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
         Some(destination) => {
             // Propagate the result: elements with equal weights keep the order of the source's encoding, which may
             // differ on a replica.
-            if is_sorted && options.alpha && options.by.is_some() && !results.is_empty() && cx.propagates() {
+            let is_ambiguous = is_sorted && options.alpha && options.by.is_some() && !results.is_empty();
+            store(cx, destination, &results);
+            if is_ambiguous && cx.propagates() {
                 propagate_list(cx, destination, &results);
+                super::propagate_blessing(cx, destination);
             }
-            store(cx, destination, results);
         }
         None => {
             cx.reply.array(results.len());
@@ -343,7 +345,7 @@ fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Opti
     }
 }
 
-fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Cow<'_, [u8]>>>) {
+fn store(cx: &mut DataContext<'_>, destination: &[u8], results: &[Option<Cow<'_, [u8]>>]) {
     let count = results.len();
     if count == 0 {
         store_empty_result(cx, destination);
@@ -352,7 +354,7 @@ fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Cow<'
         let lru = lru::initial(&cx.db.keyspace().policy, cx.now);
         let head = Head { key: destination, expire: None, lru };
         let mut list = Building::new(&limits, head, Type::List, count, b"");
-        for element in &results {
+        for element in results {
             list.push(element.as_deref().unwrap_or_default());
         }
         list.finish().into_value(|value| cx.db.set_value(destination, Type::List, value, KeepTtl::Clear));
