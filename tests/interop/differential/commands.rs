@@ -371,6 +371,9 @@ pub struct Generator {
     families: Vec<Vec<Line>>,
     /// The counter for stream entry IDs; it only increases.
     next_id: u64,
+    command_count: u64,
+    /// Does the reference behave like Redis 8.12?
+    pub has_redis_8_12: bool,
 }
 
 impl Generator {
@@ -394,7 +397,8 @@ impl Generator {
         let families = families
             .map(|lines| lines.iter().copied().filter(&mut knows).collect())
             .filter(|lines: &Vec<Line>| !lines.is_empty());
-        Generator { rng, families: families.collect(), next_id: 1 }
+        let families = families.collect();
+        Generator { rng, families, next_id: 1, command_count: 0, has_redis_8_12: has_command(reference, "BLESS") }
     }
 
     fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
@@ -409,6 +413,11 @@ impl Generator {
         let (compare, grammar) = self.families[family][line];
         let mut argv = Vec::new();
         self.expand(grammar, &mut argv);
+        self.command_count += 1;
+        if !self.has_redis_8_12 && argv[0] == b"XSETID" && argv.len() > 3 {
+            // Older servers let ENTRIESADDED fall below a group's `entries-read`. This count exceeds all earlier ones.
+            argv[4] = (2 * self.command_count).to_string().into_bytes();
+        }
         // Now and then an argument is missing or superfluous.
         if self.rng.below(60) == 0 {
             argv.push(b"surplus".to_vec());

@@ -165,9 +165,14 @@ impl Scripts {
             6..10 => "#!lua name=lib2\n",
             _ => "#!lua name=Lib1\n",
         });
-        for _ in 0..self.lua.below(4) {
+        let mut names = Vec::new();
+        for number in 0..self.lua.below(4) {
             // Redis 8.2 exits if two names differ only in case.
             let name = self.lua.pick(&["f1", "f2", "f3", "g", "f_4", "f1", "f2", "bad name", "", "f-5"]);
+            // Only Redis 8.12 lets a library register a function twice.
+            let must_rename = names.contains(&name) && !self.data.has_redis_8_12;
+            names.push(name);
+            let name = if must_rename { format!("{name}_{number}") } else { name.to_owned() };
             let body = if self.lua.one_in(3) { self.calling() } else { self.lua.script() };
             let callback = format!("function(keys, args) {body} end");
             let flags = match self.lua.below(6) {

@@ -28,6 +28,7 @@ GLOBAL_BATCH_SIZE = 6
 PAUSE_SECONDS = 60
 # In Redis, these commands can overlook that a destination or a field has expired.
 OVERLOOK_EXPIRY = ("*STORE", "BITOP", "SORT", "GEORADIUS*", "H*EXPIRE*", "HPERSIST", "HSETEX")
+NO_SUCH_FIELD = -2
 
 
 @dataclass(frozen=True)
@@ -117,7 +118,9 @@ def _run(deployment: Deployment, batch: Sequence[Case], rng: Random, totals: Cou
         totals["accepted"] += not isinstance(reply, ReplyError)
         if is_comparable and not isinstance(redis_reply, ReplyError):
             totals["compared with Redis"] += 1
-            if events != redis_events and not _is_known_difference(case.request, events, redis_events):
+            if events == redis_events or _has_changed_expired_field(case.request, reply, redis_reply):
+                continue
+            if not _is_known_difference(case.request, events, redis_events):
                 yield Finding("events", _describe_events(events, redis_events), case)
 
     deployment.advance(rng.choice([0, PAUSE_SECONDS]))
@@ -126,6 +129,15 @@ def _run(deployment: Deployment, batch: Sequence[Case], rng: Random, totals: Cou
     master.client.pipeline([deployment.request(line) for case in batch for line in case.later_writes])
     if rewrite_before == "end":
         deployment.rewrite()
+
+
+def _has_changed_expired_field(request: str, reply: object, redis_reply: object) -> bool:
+    """In Redis, HEXPIRE and its relatives change a field that has expired but has not been deleted. Russet skips it."""
+    if not fnmatchcase(request.partition(" ")[0], "H*EXPIRE*"):
+        return False
+    if not isinstance(reply, list) or not isinstance(redis_reply, list):
+        return False
+    return any(own == NO_SUCH_FIELD and other > 0 for own, other in zip(reply, redis_reply, strict=True))
 
 
 def _is_known_difference(request: str, events: list[str], redis_events: list[str]) -> bool:
