@@ -12,7 +12,7 @@ cases! {
     saves: filled(""), FILES, save;
     aof_rewrites: filled("--appendonly yes"), FILES.noise(THREAD_NOISE_BYTES), rewrite;
     reloads: filled("--enable-debug-command yes"), FILES, reload;
-    full_syncs: Pair::start(), Plan::repeat(4), sync;
+    full_syncs: Pair::start(), Plan::repeat(16).noise(16 << 10), sync;
     partial_resyncs: Pair::start(), Plan::repeat(4), resync;
     failovers: Pair::start(), Plan::repeat(2), fail_over_and_back;
     migrated_keys: Pair::start_apart(), Plan::repeat(100).burst(1000), migrate;
