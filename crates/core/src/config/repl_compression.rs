@@ -10,7 +10,7 @@ const LEVEL_MAX: i64 = 22;
 /// Whether replication is compressed. Each server refuses the other's form, so a value keeps the one that it was given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplCompression {
-    /// One of Valkey's names. Each except `no` selects zstd.
+    /// A name that Valkey accepts. Each except `no` selects zstd.
     Name(&'static str),
     /// A level of Redis. Each except 0 selects zstd.
     Level(u8),

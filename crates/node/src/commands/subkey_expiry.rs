@@ -19,7 +19,7 @@ pub(super) struct Subkeys {
     type_: Type,
     /// The word that precedes their count.
     keyword: &'static str,
-    /// What errors call one of them.
+    /// The singular noun for a subkey in error messages.
     noun: &'static str,
     /// The error of HEXPIRE and its relatives for an invalid count.
     bad_count: &'static str,
@@ -240,7 +240,7 @@ impl Subkeys {
     pub(super) fn expire(&self, cx: &mut DataContext<'_>, unit: TimeUnit, command: &'static str) -> CommandResult {
         let at = unit.parse(cx, cx.argv[2], command)?;
         let mut condition = Condition::Always;
-        // One word suffices for the propagated subkeys, which have met the whole condition.
+        // The propagated subkeys have met the whole condition, so a single option is propagated with them.
         let mut word = None;
         let names = self.parse_with_options(cx.argv, Syntax::Expire, |option, _| {
             let Some(given) = Condition::parse(option) else { return Ok(false) };
