@@ -482,6 +482,16 @@ fn a_fill_ends_a_lease_wait_on_the_same_connection() {
 }
 
 #[test]
+fn a_lease_wait_keeps_the_option_bypass() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.pipeline("CACHE.GET b");
+    for node in &mut cluster.nodes {
+        node.ask("CONFIG SET min-replicas-to-write 1");
+    }
+    assert_eq!(cluster.pipeline("CACHE.GET b WAIT 5000 BYPASS"), "[bypass (nil) (nil)]");
+}
+
+#[test]
 fn a_departed_client_pops_nothing_and_its_writes_complete() {
     let mut cluster = Proxied::new(&[], "0");
     cluster.send("waiter", b"BLPOP b 0\r\n");

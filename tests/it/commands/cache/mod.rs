@@ -1,5 +1,6 @@
 //! Leases and rate limits. No reference server has these commands, so the tests run on Russet alone.
 
+mod bypass;
 mod invalidation;
 mod lease_table;
 mod leases;

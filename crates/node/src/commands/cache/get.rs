@@ -33,6 +33,7 @@ pub(super) const GET: Command = Command {
             key("key", 0),
             integer("lease-milliseconds").token("LEASE").optional(),
             integer("wait-milliseconds").token("WAIT").optional(),
+            token("bypass", "BYPASS").optional(),
         ],
         ..INFO
     },
@@ -42,14 +43,21 @@ pub(super) const GET: Command = Command {
 struct Options {
     lease_ms: u64,
     wait_ms: u64,
+    /// The caller understands the status `bypass`.
+    accepts_bypass: bool,
 }
 
 impl Options {
     fn parse(argv: &[&[u8]]) -> Result<Options, CommandError> {
         let mut lease_ms = None;
         let mut wait_ms = None;
+        let mut accepts_bypass = false;
         let mut args = Args::new(argv, 2);
         while args.left() > 0 {
+            if !accepts_bypass && args.take_word("BYPASS") {
+                accepts_bypass = true;
+                continue;
+            }
             let option = if wait_ms.is_none() && args.take_word("WAIT") {
                 &mut wait_ms
             } else if lease_ms.is_none() && args.take_word("LEASE") {
@@ -59,7 +67,7 @@ impl Options {
             };
             *option = Some(u64::try_from(args.integer()?).map_err(|_| CommandError::NotPositive)?);
         }
-        Ok(Options { lease_ms: lease_ms.unwrap_or(LEASE_DEFAULT_MS), wait_ms: wait_ms.unwrap_or(0) })
+        Ok(Options { lease_ms: lease_ms.unwrap_or(LEASE_DEFAULT_MS), wait_ms: wait_ms.unwrap_or(0), accepts_bypass })
     }
 }
 
@@ -90,6 +98,18 @@ fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
     let may_wait = options.wait_ms > 0 && !cx.deny_blocking;
     let db = cx.server.keyspace.db(index);
     let is_leased = db.is_leased(key, now);
+    if options.accepts_bypass && db.fallback(key, now).is_none() {
+        // A caller that may not fill the key still benefits from the fill of a lease's holder.
+        let can_expect_fill = server_accepts_fill(cx, key) && (is_leased || caller_may_fill(cx, key));
+        if !can_expect_fill {
+            cx.reply.array(3);
+            cx.reply.simple("bypass");
+            cx.reply.null();
+            cx.reply.null();
+            return Ok(Outcome::Done);
+        }
+    }
+    let db = cx.server.keyspace.db(index);
     let fallback = db.fallback(key, now);
     if is_leased && fallback.is_none() && may_wait {
         cx.server.keyspace.leases.stats.waits += 1;
@@ -108,7 +128,8 @@ fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
     let stats = &mut cx.server.keyspace.leases.stats;
     stats.stale_hits += u64::from(is_stale);
     stats.absent_hits += u64::from(is_absent);
-    if is_leased || is_absent || options.lease_ms == 0 || !may_fill(cx, key) {
+    // A lease that cannot be used would only make other clients wait.
+    if is_leased || is_absent || options.lease_ms == 0 || !server_accepts_fill(cx, key) || !caller_may_fill(cx, key) {
         cx.reply.null();
     } else {
         let lease_ms = options.lease_ms.min(cx.server.config.lease_max_time as u64);
@@ -131,18 +152,26 @@ fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {
     }))
 }
 
-/// Would this caller's CACHE.SET be accepted now? A lease that cannot be used would only make other clients wait.
-fn may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
-    let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
+/// Would the server accept a CACHE.SET with a token for this key now, from any client?
+fn server_accepts_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
     let db = cx.db_index();
     let server = &mut *cx.server;
     let is_refused = !may_keep_record(server, db, key)
-        || server.keyspace.for_script && server.scripting.is_caller_read_only
         || memory::is_exhausted(server)
         || server.limits_writes && gates::not_writable(server).is_some()
         || server.persistence.is_failing() && gates::disk_refusal(server).is_some();
-    if is_refused || !is_restricted {
-        return !is_refused;
+    !is_refused
+}
+
+/// Is this caller allowed to run CACHE.SET on the key?
+fn caller_may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
+    let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
+    let server = &mut *cx.server;
+    if server.keyspace.for_script && server.scripting.is_caller_read_only {
+        return false;
+    }
+    if !is_restricted {
+        return true;
     }
     let set = CommandId(cx.command.0 + 1);
     debug_assert_eq!(server.commands.entry(set).full_name, "cache.set");
