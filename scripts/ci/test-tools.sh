@@ -67,10 +67,10 @@ install_node_packages tests/interop/clients/package.json $node_dir
 # The frameworks have their own environments, because they require other versions of the clients.
 frameworks=target/test-frameworks
 install_python_frameworks() {
-  local requirements=$1 directory=$frameworks/$2
+  local requirements=$1 directory=$frameworks/$2 python=${3:-python3}
   if ! cmp -s "tests/interop/frameworks/$requirements" "$frameworks/$requirements"; then
     rm -rf "$directory"
-    python3 -m venv "$directory"
+    "$python" -m venv "$directory"
     "$directory/bin/pip" install -q -r "tests/interop/frameworks/$requirements"
     cp "tests/interop/frameworks/$requirements" $frameworks/
   fi
@@ -78,6 +78,17 @@ install_python_frameworks() {
 install_python_frameworks requirements.txt venv
 # The search libraries are tested with redis-py 8, which defaults to RESP3; `limits` supports only older versions.
 install_python_frameworks search-requirements.txt search-venv
+# The cache backend is tested with the latest Django, which needs Python 3.12. Debian 12 has only 3.11.
+django_python=python3
+if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 12))'; then
+  if ! command -v micromamba >/dev/null; then
+    echo "These tests need Python 3.12 or later. Install it, or install micromamba, which can fetch it." >&2
+    exit 1
+  fi
+  django_python=$PWD/target/test-python/bin/python
+  [ -x "$django_python" ] || micromamba create -q -y -p "$PWD/target/test-python" -c conda-forge python=3.15
+fi
+install_python_frameworks django-requirements.txt django-venv "$django_python"
 install_node_packages tests/interop/frameworks/package.json $frameworks/node
 
 say "the console's test tools"
@@ -120,5 +131,6 @@ done <<<"$servers"
 
 export RUSSET_TEST_PYTHON=$PWD/$venv/bin/python RUSSET_TEST_NODE_DIR=$PWD/$node_dir
 export RUSSET_TEST_FRAMEWORKS_PYTHON=$PWD/$frameworks/venv/bin/python
+export RUSSET_TEST_DJANGO_PYTHON=$PWD/$frameworks/django-venv/bin/python
 export RUSSET_TEST_SEARCH_PYTHON=$PWD/$frameworks/search-venv/bin/python
 export RUSSET_TEST_FRAMEWORKS_NODE_DIR=$PWD/$frameworks/node

@@ -2,6 +2,7 @@
 //! processes of its own. `scripts/test --extended` installs the versions in requirements.txt and package.json.
 
 mod application;
+mod django_backend;
 mod proxy;
 mod relay;
 mod search;
