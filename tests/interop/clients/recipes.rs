@@ -1,13 +1,26 @@
-//! The read-through recipes of docs/applications/caching.md, each with twenty callers on one connection.
+//! The read-through recipes of docs/applications/caching.md, with concurrent callers, a holder that dies, a full
+//! server, a failed fill, and a server that lacks the option BYPASS.
 
 use std::process::Command;
 
 use crate::{scripts, suite};
 
+const PAGE: &str = include_str!("../../../docs/applications/caching.md");
+
 /// The page's code block in this language.
 fn recipe(language: &str) -> &'static str {
-    let mut blocks = include_str!("../../../docs/applications/caching.md").split("```").skip(1).step_by(2);
+    let mut blocks = PAGE.split("```").skip(1).step_by(2);
     blocks.find_map(|block| block.strip_prefix(language)).expect("the page has the recipe")
+}
+
+#[test]
+fn the_shell_recipe_works() {
+    let (_, block) = PAGE.split_once("```sh\nquery_origin").expect("the page has the recipe");
+    let (functions, _) = block.split_once("\n}\n").expect("the end of read_through");
+    let mut command = Command::new("bash");
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/clients/recipe.sh"));
+    command.arg(format!("query_origin{functions}\n}}"));
+    suite::run(command, "the shell recipe (it needs redis-cli)");
 }
 
 #[test]

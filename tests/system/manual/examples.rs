@@ -22,7 +22,7 @@ use crate::server::free_ports;
 /// Commands that are not run: they need Kubernetes, or would run this test again.
 const EXCLUDED: [&str; 3] = ["kubectl ", "helm ", "scripts/test"];
 /// The beginnings of the blocks that `tests/interop/clients/recipes.rs` runs.
-const RECIPES: [&str; 3] = ["python\nimport time\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
+const RECIPES: [&str; 3] = ["python\nimport logging\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
 /// The beginning of the block that `tests/guest/containers.py` runs.
 const GUEST_EXAMPLE: &str = "sh\ndocker run --rm --network none ";
 const PORTS: [u16; 18] =
