@@ -31,8 +31,9 @@ def configure() -> None:
     shown = page["CACHES"]["default"]
     variants = {
         "default": {},
-        "short_lease": {"lease_seconds": 1},
-        "short_retries": {"retry_seconds": 0.3},
+        "short_lease": {"lease_seconds": 2},
+        "tiny_lease": {"lease_seconds": 0.05},
+        "short_retries": {"retry_seconds": 1},
         "filling": {"fill_in_transactions": True},
         "unused": {"client_name": "connects-during-the-failover"},
     }
@@ -131,7 +132,7 @@ def async_methods_work() -> None:
     asyncio.run(run())
 
 
-def stampede(alias: str, key: str, before: Callable[[tuple[Any, ...]], None] = lambda _: None) -> None:
+def stampede(key: str, before: Callable[[tuple[Any, ...]], None] = lambda _: None) -> None:
     """Asserts that concurrent callers share one query, which ends only after all others have polled."""
     pollers = set()
     queries = []
@@ -143,11 +144,11 @@ def stampede(alias: str, key: str, before: Callable[[tuple[Any, ...]], None] = l
 
     def load() -> str:
         queries.append(key)
-        until(lambda: len(pollers) >= CALLERS - 1, "the other callers poll", 10)
+        until(lambda: len(pollers) >= CALLERS - 1, f"the other callers poll {key}", 10)
         return "Ada"
 
     with intercept(note), ThreadPoolExecutor(CALLERS) as pool:
-        results = list(pool.map(lambda _: caches[alias].get_or_set(key, load), range(CALLERS)))
+        results = list(pool.map(lambda _: cache.get_or_set(key, load), range(CALLERS)))
     eq((results, queries), (["Ada"] * CALLERS, [key]), key)
 
 
@@ -156,13 +157,18 @@ def concurrent_misses_share_one_query() -> None:
         if "BYPASS" in request:
             raise redis.ResponseError("syntax error")
 
-    stampede("default", "hot")
-    stampede("default", "without-bypass", reject_bypass)
+    stampede("hot")
+    stampede("without-bypass", reject_bypass)
 
 
 def one_waiter_replaces_a_dead_holder() -> None:
-    server().execute_command("CACHE.GET", ":1:orphan", "LEASE", 1000)
-    stampede("short_lease", "orphan")
+    # Connecting to a cluster would take up much of the short lease.
+    caches["short_lease"].get("orphan")
+    server().execute_command("CACHE.GET", ":1:orphan", "LEASE", 2000)
+    load = mock.Mock(return_value="Ada")
+    with ThreadPoolExecutor(CALLERS) as pool:
+        results = list(pool.map(lambda _: caches["short_lease"].get_or_set("orphan", load), range(CALLERS)))
+    eq((results, load.call_count), (["Ada"] * CALLERS, 1), "the results and the queries")
 
 
 def a_write_during_the_query_rejects_the_fill() -> None:
@@ -177,7 +183,7 @@ def a_write_during_the_query_rejects_the_fill() -> None:
 
 def a_slow_callable_is_reported() -> None:
     with TestCase().assertLogs("russet_cache"):
-        caches["short_lease"].get_or_set("slow", lambda: threading.Event().wait(1.01))
+        caches["tiny_lease"].get_or_set("slow", lambda: threading.Event().wait(0.1))
     eq(cache.has_key("slow"), False, "a late fill")
 
 
@@ -218,7 +224,7 @@ def retries_are_bounded_and_spare_increments() -> None:
             failed.append(request[0])
             raise redis.TimeoutError("no reply")
 
-    cache.set("counter", 0)
+    caches["short_retries"].set("counter", 0)
     with intercept(fail):
         raises(redis.TimeoutError, lambda: caches["short_retries"].get("counter"), "get")
         raises(redis.TimeoutError, lambda: cache.incr("counter"), "incr")
@@ -251,7 +257,7 @@ def methods_wait_for_the_new_master() -> None:
     eq([future.result() for future in futures], [expected for _, expected in calls], "the results")
     stored = values | {"{b}:fill": "Ada", "{b}:first": "Ada", "{b}:set": 1, "{b}:add": 1}
     eq(cache.get_many(stored), stored, "the keys")
-    stampede("default", "{b}:hot")
+    stampede("{b}:hot")
 
 
 def main() -> None:
