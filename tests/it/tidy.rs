@@ -38,7 +38,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["shutdown"],
 ];
 /// The crates that have a single subject, and therefore no layers.
-const FLAT_CRATES: &[&str] = &["search", "lua", "admin", "reactor", "cli"];
+const FLAT_CRATES: &[&str] = &["search", "lua", "admin", "reactor", "invalidator", "cli"];
 
 fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository") {

@@ -66,6 +66,11 @@ impl Error {
         Error { kind, message, origin: Origin::Other }
     }
 
+    /// The error of another kind of server, which has a code such as an SQLSTATE.
+    pub fn with_code(kind: ErrorKind, message: String, code: &str) -> Error {
+        Error { kind, message, origin: Origin::Reply(code.into()) }
+    }
+
     /// The error for a node's error reply.
     pub(super) fn of_reply(address: &Address, reply: &str) -> Error {
         let kind = match code_of(reply) {

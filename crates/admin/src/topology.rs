@@ -133,7 +133,16 @@ impl View {
         Ok(view)
     }
 
-    fn parse(text: &str) -> Option<View> {
+    /// A node that has met no other node does not know its IP address. `observer` is where it was asked.
+    pub fn complete_own_address(&mut self, observer: &Address) {
+        for member in self.members.iter_mut().filter(|member| member.has_flag("myself")) {
+            if member.address.host.is_empty() {
+                member.address.host = observer.host.clone();
+            }
+        }
+    }
+
+    pub fn parse(text: &str) -> Option<View> {
         if text.lines().count() > MEMBERS_MAX {
             return None;
         }

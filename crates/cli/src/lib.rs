@@ -13,9 +13,11 @@ mod check_config;
 mod client;
 mod cluster;
 mod config_file;
+mod daemon_log;
 mod dialer;
 mod endpoint;
 mod estimate;
+mod invalidator;
 mod key_filter;
 mod key_scan;
 mod local;
@@ -67,6 +69,7 @@ Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet cluster COMMAND [OPTIONS]
        russet sentinel local start|status|stop|destroy
        russet sentinel relay --master-name NAME SENTINEL...
+       russet invalidator check|run|status|drop FILE
        russet ping [ADDR] [--live | --ready]
        russet estimate FILE|ADDR
        russet check-config FILE
@@ -86,6 +89,7 @@ Tools:
   migrate       Move a running deployment from Redis or Valkey, or back
   cluster       Create, inspect, scale, back up and restore a cluster
   sentinel      Give a Sentinel group one address, or run one on this machine
+  invalidator   Delete cached keys when their rows change in PostgreSQL
   ping          Probe a server
   estimate      Estimate the memory for a dataset, without and with compression
   check-config  Validate a configuration file

@@ -94,6 +94,10 @@ impl Options {
         Deadline::after(self.wait.unwrap_or(SAVE_SECONDS))
     }
 
+    pub(super) fn has_wait(&self) -> bool {
+        self.wait.is_some()
+    }
+
     /// A deadline that expires immediately unless `--wait` is given.
     pub(super) fn explicit_deadline(&self) -> Deadline {
         Deadline::after(self.wait.unwrap_or(0))

@@ -14,7 +14,9 @@ use super::check::report::{EXIT_CODES, UNKNOWN};
 use super::dialer::with_missing_option;
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
-use super::{check, check_config, client, cluster, estimate, local, migrate, ping, relay, replay, secrets};
+use super::{
+    check, check_config, client, cluster, estimate, invalidator, local, migrate, ping, relay, replay, secrets,
+};
 use crate::admin::Result;
 
 const DESCRIPTION: &str = "\
@@ -66,6 +68,15 @@ enum Tool {
     Sentinel {
         #[command(subcommand)]
         command: SentinelCommand,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Delete cached keys when their rows change in PostgreSQL
+    #[command(arg_required_else_help = true)]
+    #[command(mut_arg("wait", |wait| wait.help("How long status waits for the invalidation of all commits so far")))]
+    Invalidator {
+        #[command(subcommand)]
+        command: invalidator::Command,
         #[command(flatten)]
         options: Options,
     },
@@ -140,6 +151,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     let failure_code = match tool {
         Tool::Check { .. } | Tool::Cluster { command: cluster::Command::Check(_), .. } => UNKNOWN,
+        Tool::Invalidator { command: invalidator::Command::Check(_), .. } => UNKNOWN,
         Tool::Replay(_) => replay::FAILED,
         _ => 1,
     };
@@ -154,6 +166,9 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
         }
         Tool::Sentinel { command: SentinelCommand::Relay(arguments), options } => {
             (block_on(Box::pin(relay::run(arguments, options))), options.json)
+        }
+        Tool::Invalidator { command, options } => {
+            (block_on(Box::pin(invalidator::run(command, options))), options.json)
         }
         Tool::Ping(arguments) => (block_on(Box::pin(ping::run(arguments))), arguments.json),
         Tool::Estimate(arguments) => (block_on(Box::pin(estimate::run(arguments))), arguments.json),
@@ -182,7 +197,7 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
     let command = words.iter().find(|word| cluster::Command::has_subcommand(word)).map(String::as_str);
     let usage_code = match (words[0].as_str(), command) {
         ("cli", _) => 1,
-        ("check", _) | ("cluster", Some("check")) => UNKNOWN,
+        ("check", _) | ("cluster" | "invalidator", Some("check")) => UNKNOWN,
         ("cluster", Some("call" | "set-user")) if cluster::has_ambiguous_argument(&arguments) => {
             output::note("error: put -- before a command whose arguments start with a dash, and a space after -a");
             return Err(2);

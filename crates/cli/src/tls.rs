@@ -82,7 +82,7 @@ impl TlsClient {
     }
 }
 
-fn with_sni(client: Arc<ClientConfig>) -> TlsConnector {
+pub(super) fn with_sni(client: Arc<ClientConfig>) -> TlsConnector {
     let mut client = Arc::unwrap_or_clone(client);
     client.enable_sni = true;
     Arc::new(client).into()
@@ -94,7 +94,7 @@ fn hostname(host: &str) -> Option<ServerName<'static>> {
 }
 
 /// The system's CA certificates, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
-fn system_certificates() -> Result<Vec<CertificateDer<'static>>> {
+pub(super) fn system_certificates() -> Result<Vec<CertificateDer<'static>>> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         let cause = found.errors.first().map_or(String::new(), |error| format!(": {error}"));

@@ -46,12 +46,17 @@ pub(crate) async fn run(
     }
 }
 
-fn outcome(Report { findings, node_count, hostnames }: &Report) -> Outcome {
-    let (state, exit_code) = match findings.first().map(|finding| finding.severity) {
+/// The name of the state, and the exit code, for the severity of the worst finding.
+pub(crate) fn state_of(worst: Option<Severity>) -> (&'static str, u8) {
+    match worst {
         Some(Severity::Critical) => ("critical", 2),
         Some(Severity::Warning) => ("warning", 1),
         Some(Severity::Notice) | None => ("ok", 0),
-    };
+    }
+}
+
+fn outcome(Report { findings, node_count, hostnames }: &Report) -> Outcome {
+    let (state, exit_code) = state_of(findings.first().map(|finding| finding.severity));
     let problems = counted(findings.iter().filter(|finding| finding.severity != Severity::Notice).count(), "problem");
     let mut text = format!("{}: {problems} in {}\n", state.to_uppercase(), counted(node_count, "node"));
     for finding in findings {

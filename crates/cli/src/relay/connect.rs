@@ -16,11 +16,12 @@ use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit};
 use tokio::task::unconstrained;
 use tokio::time::{sleep, timeout};
 
+use super::Relay;
 use super::gate::Direction;
 use super::link::Link;
 use super::route::Target;
-use super::{Relay, log};
 use crate::base::disk::reason;
+use crate::daemon_log as log;
 
 /// The time for one of the master's IP addresses to accept a connection.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);

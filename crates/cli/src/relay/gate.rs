@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::watch;
 
-use super::log;
+use crate::daemon_log as log;
 
 /// A longer time between two readings of the clock is a freeze. An idle relay reads the clock at each tick.
 const FREEZE_MIN: Duration = Duration::from_millis(500);

@@ -11,11 +11,12 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::unconstrained;
 use tokio::time::sleep;
 
+use super::Relay;
 use super::connect::{NewClient, refuse, serve};
-use super::{Relay, log};
 use crate::admin::Result;
 use crate::admin::address::Address;
 use crate::base::disk::reason;
+use crate::daemon_log as log;
 
 const BACKLOG: u16 = 4096;
 /// A failed `accept` leaves the connection in the queue, so an immediate retry would spin.

@@ -8,8 +8,9 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::{Arguments, log};
+use super::Arguments;
 use crate::admin::Result;
+use crate::daemon_log as log;
 use crate::dialer::{ConnectionOptions, Dialer};
 use crate::endpoint::Endpoint;
 use crate::sentinel_login::SentinelLogin;

@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::log;
 use crate::admin::address::Address;
 use crate::base::disk::reason;
+use crate::daemon_log as log;
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -11,9 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use super::login::Login;
 use super::tally::{Answer, Configuration, Lookup, Report, Standing, Tally, Vote};
-use super::{Arguments, Relay, log};
+use super::{Arguments, Relay};
 use crate::admin::address::{Address, resolve};
 use crate::admin::{Client, Connector, CurrentMaster, Error, ErrorKind, Fault, FrameExt, Result};
+use crate::daemon_log as log;
 use crate::dialer::with_missing_option;
 use crate::output::counted;
 use crate::session::Options;

@@ -1,6 +1,7 @@
 //! `russet cluster restore`: verifies the files and the cluster, then writes every key with RESTORE. Deliberately absent:
 //! following redirections. After a failover, acknowledged keys may be missing, so the restore fails and must be repeated.
 
+mod checkpoints;
 mod commands;
 mod demand;
 mod files;
@@ -96,7 +97,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let announcements = try_join_all(target.survey.owners().map(|master| announce_restore(session, master)));
     let plan = plan::check(session, &target, &source, arguments);
     let (_announcements, plan) = try_join(announcements, plan).await.map_err(unchanged)?;
-    let totals = write(session, &target, &source, &plan, arguments).await.map_err(|error| {
+    let written = write(session, &target, &source, &plan, arguments).await;
+    checkpoints::delete(session, &target).await;
+    let totals = written.map_err(|error| {
         let remedy = if is_out_of_memory(&error) { "Raise maxmemory, and repeat" } else { "Repeat" };
         error.with_hint(&format!("The restore is incomplete. {remedy} the command to complete it."))
     })?;

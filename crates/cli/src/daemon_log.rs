@@ -1,4 +1,4 @@
-//! The relay's log, on standard error.
+//! The log of the relay and the invalidator, on standard error.
 
 use std::panic::Location;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,11 @@ use crate::output::note;
 /// Logs a change of state.
 pub(super) fn line(text: &str) {
     let time = jiff::Timestamp::now();
-    // A sentinel's reply must not start a line of its own.
+    // A server's reply must not start a line of its own.
     note(&format!("{time:.3} {}", text.replace('\n', ". ")));
 }
 
-/// Logs an event that every client can repeat, at a limited rate.
+/// Logs an event that can repeat often, at a limited rate.
 #[track_caller]
 pub(super) fn limited(text: &str) {
     let is_admitted = limiter().admit(Location::caller(), Level::Warning, text, now());

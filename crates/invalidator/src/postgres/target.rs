@@ -1,0 +1,240 @@
+//! Where and how to connect: a URL as libpq reads it, completed by libpq's environment variables and password file.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use percent_encoding::percent_decode_str;
+
+const DEFAULT_PORT: u16 = 5432;
+const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
+const INVALID: &str = "expected postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]]/DATABASE[?NAME=VALUE&...]";
+/// The supported parameters, and the variables that supply them if the URL does not.
+const PARAMETERS: [(&str, &str); 12] = [
+    ("host", "PGHOST"),
+    ("port", "PGPORT"),
+    ("dbname", "PGDATABASE"),
+    ("user", "PGUSER"),
+    ("password", "PGPASSWORD"),
+    ("passfile", "PGPASSFILE"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslkey", "PGSSLKEY"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("connect_timeout", "PGCONNECT_TIMEOUT"),
+];
+/// The invalidator chooses these itself.
+const IGNORED_PARAMETERS: [&str; 2] = ["application_name", "target_session_attrs"];
+
+#[derive(Clone)]
+pub struct Target {
+    pub hosts: Vec<Host>,
+    pub database: String,
+    pub user: String,
+    pub password: Option<String>,
+    pub passfile: Option<String>,
+    /// None if neither the URL nor the environment chooses a mode. That acts like `Prefer`.
+    pub ssl_mode: Option<SslMode>,
+    pub root_certificate: Option<String>,
+    pub certificate: Option<String>,
+    pub key: Option<String>,
+    pub timeout_seconds: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Host {
+    /// A hostname, an IP address, or the directory of a Unix socket.
+    pub name: String,
+    pub port: u16,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SslMode {
+    Disable,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+impl Target {
+    /// # Errors
+    /// The cause, which quotes no part of the URL that could be a password.
+    pub fn parse(url: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Target, String> {
+        let mut parameters = parameters_of(url)?;
+        for (name, variable_name) in PARAMETERS {
+            if !parameters.contains_key(name) {
+                parameters.extend(variable(variable_name).map(|value| (name, value)));
+            }
+        }
+        parameters.retain(|_, value| !value.is_empty());
+        if parameters.get("channel_binding").is_some_and(|binding| binding == "require") {
+            return Err("channel_binding=require is not supported; use sslmode=verify-full instead".to_owned());
+        }
+        let user = parameters.remove("user").ok_or("the URL names no user, and PGUSER is not set")?;
+        let timeout = parameters.get("connect_timeout").map(|seconds| seconds.parse::<u16>());
+        let timeout_seconds = match timeout.transpose().map_err(|_| "connect_timeout must be a number of seconds")? {
+            None | Some(0) => DEFAULT_TIMEOUT_SECONDS,
+            Some(seconds) => seconds.into(),
+        };
+        Ok(Target {
+            hosts: parse_hosts(parameters.get("host").ok_or(INVALID)?, parameters.get("port").map_or("", |port| port))?,
+            database: parameters.remove("dbname").unwrap_or_else(|| user.clone()),
+            user,
+            password: parameters.remove("password"),
+            passfile: parameters.remove("passfile"),
+            ssl_mode: parameters.get("sslmode").map(|mode| parse_ssl_mode(mode)).transpose()?,
+            root_certificate: parameters.remove("sslrootcert"),
+            certificate: parameters.remove("sslcert"),
+            key: parameters.remove("sslkey"),
+            timeout_seconds,
+        })
+    }
+
+    /// The password of the first matching line in a file of the form `HOST:PORT:DATABASE:USER:PASSWORD`.
+    pub fn password_in(&self, passfile: &str, host: &Host) -> Option<String> {
+        let name = if host.is_socket() { "localhost" } else { &host.name };
+        let wanted = [name, &host.port.to_string(), &self.database, &self.user];
+        passfile.lines().map(split_passfile_line).find_map(|mut fields| {
+            let is_match = fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
+            (is_match && fields.len() > wanted.len()).then(|| fields.swap_remove(wanted.len()))
+        })
+    }
+}
+
+impl Host {
+    pub fn is_socket(&self) -> bool {
+        self.name.starts_with('/')
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Host { name, port } = self;
+        if name.contains(':') { write!(f, "[{name}]:{port}") } else { write!(f, "{name}:{port}") }
+    }
+}
+
+fn parameters_of(url: &str) -> Result<BTreeMap<&'static str, String>, String> {
+    let Some(("postgres" | "postgresql", rest)) = url.split_once("://") else { return Err(INVALID.to_owned()) };
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    // Split at the last @, so that no part of an unescaped password ends up in the host, which appears in messages.
+    let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let (hosts, ports): (Vec<&str>, Vec<&str>) = authority.split(',').map(split_port).unzip();
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
+    let mut pairs = vec![("user", user), ("password", password), ("dbname", database), ("host", &hosts)];
+    if ports.contains(|letter| letter != ',') {
+        pairs.push(("port", &ports));
+    }
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        if let Some((known, _)) = PARAMETERS.iter().find(|(known, _)| *known == name) {
+            pairs.push((known, value));
+        } else if !IGNORED_PARAMETERS.contains(&name) {
+            let known = PARAMETERS.map(|(name, _)| name).join(", ");
+            return Err(format!("the URL's query may have only {known}; write a ? in a password as %3F"));
+        }
+    }
+    let decode = |(name, value): (&'static str, &str)| match percent_decode_str(value).decode_utf8() {
+        Ok(value) if !value.contains('\0') => Ok((name, value.into_owned())),
+        _ => Err(format!("the URL's {name} has an invalid escape; write % as %25")),
+    };
+    pairs.into_iter().filter(|(_, value)| !value.is_empty()).map(decode).collect()
+}
+
+fn split_port(text: &str) -> (&str, &str) {
+    match text.strip_prefix('[').and_then(|text| text.split_once(']')) {
+        Some((host, rest)) => (host, rest.strip_prefix(':').unwrap_or(rest)),
+        None => text.split_once(':').unwrap_or((text, "")),
+    }
+}
+
+/// There is one port for each host, or one for all.
+fn parse_hosts(names: &str, ports: &str) -> Result<Vec<Host>, String> {
+    let parse_host = |(name, port): (&str, &str)| {
+        let port = if port.is_empty() { DEFAULT_PORT } else { port.parse().map_err(|_| INVALID)? };
+        if name.is_empty() { Err(INVALID.to_owned()) } else { Ok(Host { name: name.to_owned(), port }) }
+    };
+    names.split(',').zip(ports.split(',').cycle()).map(parse_host).collect()
+}
+
+fn parse_ssl_mode(mode: &str) -> Result<SslMode, &'static str> {
+    match mode {
+        "disable" => Ok(SslMode::Disable),
+        "allow" | "prefer" => Ok(SslMode::Prefer),
+        "require" => Ok(SslMode::Require),
+        "verify-ca" => Ok(SslMode::VerifyCa),
+        "verify-full" => Ok(SslMode::VerifyFull),
+        _ => Err("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
+    }
+}
+
+/// A backslash escapes the next character.
+fn split_passfile_line(line: &str) -> Vec<String> {
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match letter {
+            ':' => fields.push(std::mem::take(&mut field)),
+            '\\' => field.push(letters.next().unwrap_or('\\')),
+            _ => field.push(letter),
+        }
+    }
+    fields.push(field);
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(target: &Target) -> Vec<String> {
+        target.hosts.iter().map(Host::to_string).collect()
+    }
+
+    #[test]
+    fn the_url_wins_over_the_environment() {
+        let environment = |name: &str| match name {
+            "PGPASSWORD" | "PGUSER" => Some("environment".to_owned()),
+            "PGPORT" => Some("7".to_owned()),
+            _ => None,
+        };
+        let target = Target::parse("postgresql://app:a%40b/c@d@one:1,[::1]/shop?sslmode=require", environment).unwrap();
+        assert_eq!(hosts(&target), ["one:1", "[::1]:5432"]);
+        assert_eq!((&*target.user, target.password.as_deref()), ("app", Some("a@b/c@d")));
+        assert_eq!((&*target.database, target.ssl_mode), ("shop", Some(SslMode::Require)));
+        let target = Target::parse("postgres://one,two", environment).unwrap();
+        assert_eq!(hosts(&target), ["one:7", "two:7"]);
+        assert_eq!((&*target.database, target.password.as_deref()), ("environment", Some("environment")));
+        let target = Target::parse("postgres://app@/shop?host=/run/postgresql", |_| None).unwrap();
+        assert!(target.hosts[0].is_socket());
+    }
+
+    #[test]
+    fn an_error_never_quotes_the_password() {
+        for url in [
+            "mongodb://u:secret@h/d",
+            "postgres://u:secret?secret@h/d",
+            "postgres://u:secret/d",
+            "postgres://u:secret%ff@h/d",
+            "postgres://u:secret@h/d?sslmode=secret",
+            "postgres://u:secret@h/d?channel_binding=require",
+            "postgres://:secret@h/d",
+        ] {
+            let error = Target::parse(url, |_| None).err().expect(url);
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_first_matching_line_of_the_password_file_counts() {
+        let target = Target::parse("postgres://app@db/shop", |_| None).unwrap();
+        let file = "# comment\r\ndb:5432:shop:app\r\nother:*:*:*:no\r\ndb:*:shop:app:a\\:b\\\\\r\n*:*:*:*:late\r\n";
+        assert_eq!(target.password_in(file, &target.hosts[0]).as_deref(), Some("a:b\\"));
+        assert_eq!(target.password_in("db:1:*:*:no", &target.hosts[0]), None);
+    }
+}
