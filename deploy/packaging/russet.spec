@@ -38,7 +38,7 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   # A server or sentinel restarts only if the new program accepts its configuration.
-  systemctl try-restart $(/usr/lib/russet/check-services) russet-relay.service ||
+  systemctl try-restart $(/usr/lib/russet/check-services) russet-relay.service russet-invalidator.service ||
     echo 'The restart failed; see journalctl.' >&2
 fi
 [ "$1" != 1 ] || echo 'Start the server with: systemctl enable --now russet'
@@ -47,7 +47,7 @@ fi
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
   systemctl disable --now russet-backup.timer || true
   systemctl stop russet-backup.service russet-backup-upload.service || true
-  systemctl disable --now russet-relay.service russet.service russet-sentinel.service || true
+  systemctl disable --now russet-invalidator.service russet-relay.service russet.service russet-sentinel.service || true
   systemctl stop 'russet@*.service' || true
   systemctl disable russet@.service || true
 fi

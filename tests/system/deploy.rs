@@ -227,6 +227,32 @@ fn the_charts_relays_need_sentinels_and_live_without_a_master() {
 }
 
 #[test]
+fn the_charts_invalidator_gets_a_valid_file_in_every_mode() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    assert!(!stdout_of(&mut helm("template", "invalidator=null")).contains("-invalidator"));
+    assert!(!helm("template", "invalidator.enabled=true").output().expect("helm runs").status.success());
+    let dir = private_dir("invalidator");
+    let config = dir.join("invalidator.toml");
+    let rules = "database = 'postgres://russet@db/shop'\n[[rule]]\ntable = 't'\nkeys = ['t:${id}']\npurge = ['t:']\n";
+    std::fs::write(&config, rules).expect("a file");
+    for (mode, address_count) in [("standalone", 1), ("sentinel", 3), ("cluster", 3)] {
+        let values = format!("mode={mode},invalidator.enabled=true,invalidator.existingSecret=db");
+        let mut render = helm("template --show-only templates/invalidator.yaml", &values);
+        render.arg(format!("--set-file=invalidator.config={}", config.display()));
+        let files = [dir.join("invalidator.yaml")];
+        std::fs::write(&files[0], stdout_of(&mut render)).expect("the rendered chart");
+        check_schemas(&files, 2);
+        let all = resources(&files);
+        let file = all["ConfigMap"]["data"]["invalidator.toml"].as_str().expect("text");
+        let settings = russet_invalidator::Settings::parse(file).expect(file);
+        assert_eq!((settings.cache.len(), settings.master_name.is_some()), (address_count, mode == "sentinel"));
+    }
+    std::fs::remove_dir_all(&dir).expect("the directory is removed");
+}
+
+#[test]
 fn the_charts_service_monitor_needs_a_login_or_a_waiver() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;

@@ -86,6 +86,18 @@ relay:
     type: ClusterIP
     annotations: {}
 
+invalidator:
+  # Runs `russet invalidator`, which deletes cached keys when their rows change in PostgreSQL.
+  enabled: false
+  # Its file, without `cache` and `master_name`, and without passwords; see docs/applications/invalidator.md.
+  config: ""
+  # A Secret whose keys become its environment, such as PGPASSWORD.
+  existingSecret: ""
+  # One works, and the others wait.
+  replicas: 2
+  # Replaces a request of 100m of CPU and 64Mi of memory, and a limit of 512Mi.
+  resources: {}
+
 auth:
   # Empty values are generated on installation and kept on upgrades. Tools that only render the chart, such as
   # `helm template` and Argo CD, cannot keep them: set both, or use existingSecret. To change the password, follow

@@ -41,6 +41,24 @@ sentinel failover-timeout {{ .masterName }} {{ int .failoverTimeout }}
 {{- end }}
 {{- end }}
 
+{{/* The lines of the invalidator's file that name this release's cache. */}}
+{{- define "russet.invalidatorCache" -}}
+{{- $name := include "russet.name" . -}}
+{{- $mode := include "russet.mode" . -}}
+{{- $addresses := list -}}
+{{- if eq $mode "sentinel" -}}
+master_name = {{ toJson .Values.sentinel.masterName }}
+{{ range until (int .Values.sentinel.replicas) -}}
+{{- $addresses = append $addresses (printf "%s-sentinel-%d.%s:26379" $name . (include "russet.sentinelDomain" $)) -}}
+{{- end -}}
+{{- else -}}
+{{- range until (ternary 3 1 (eq $mode "cluster")) -}}
+{{- $addresses = append $addresses (printf "%s-%d.%s:6379" $name . (include "russet.domain" $)) -}}
+{{- end -}}
+{{- end -}}
+cache = {{ toJson $addresses }}
+{{- end }}
+
 {{- define "russet.listeners" -}}
 http-port 9121
 http-bind * -::*

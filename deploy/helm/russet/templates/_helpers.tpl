@@ -63,6 +63,11 @@ app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" }}-relay
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "russet.invalidatorSelector" -}}
+app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" }}-invalidator
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{/* Takes the context as `root`, and optionally a `suffix` of the name, `labels` and `annotations`. */}}
 {{- define "russet.metadata" -}}
 {{- $root := .root -}}

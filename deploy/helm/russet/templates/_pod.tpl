@@ -1,4 +1,4 @@
-{{/* What the pods of servers, sentinels, relays and the Jobs have in common. */}}
+{{/* What the pods of servers, sentinels, relays, invalidators and the Jobs have in common. */}}
 
 {{/* Pod settings. They end with volumes, which a StatefulSet extends. With `optional`, they may be absent. */}}
 {{- define "russet.pod" -}}
