@@ -1,12 +1,19 @@
 """Readings of a running server, from the kernel and from INFO."""
 
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Protocol
 
 from .launcher import Server
 from .memcached import Memcached
 from .report import Metric, Sample
+
+
+class HasProcess(Protocol):
+    @property
+    def process(self) -> subprocess.Popen[bytes]: ...
 
 
 class CommandRate:
@@ -28,7 +35,7 @@ def main_thread_cpu_seconds(server: Server) -> float:
     return int(Path(f"/proc/{server.process.pid}/schedstat").read_text().split()[0]) / 1e9
 
 
-def cpu_seconds(server: Server | Memcached) -> float:
+def cpu_seconds(server: HasProcess) -> float:
     """User and system time of all threads."""
     # The clock ID that clock_getcpuclockid(3) returns on Linux. /proc/PID/stat only counts ticks of 10 ms.
     return time.clock_gettime(~server.process.pid << 3 | 2)
@@ -50,11 +57,11 @@ def anonymous_bytes(server: Server | Memcached) -> int:
     return _proc_bytes(server.process.pid, "smaps_rollup", "Anonymous:")
 
 
-def peak_resident_bytes(server: Server) -> int:
+def peak_resident_bytes(server: HasProcess) -> int:
     return _proc_bytes(server.process.pid, "status", "VmHWM:")
 
 
-def peak_anonymous_bytes(server: Server) -> int:
+def peak_anonymous_bytes(server: HasProcess) -> int:
     """Excludes the program's own pages, which the kernel can reclaim."""
     return peak_resident_bytes(server) - _proc_bytes(server.process.pid, "status", "RssFile:")
 

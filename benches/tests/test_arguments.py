@@ -19,6 +19,7 @@ DOCUMENTED = [
     "handshakes --count 9 --group P-256 --program p",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000 --traces t --sizes 5 20 --checks cpu",
     "http-endpoint --binary p --keys 9 --clients 9",
+    "invalidator --program p --postgres d --debezium j --rows 100 --large-rows 9",
     "io-threads --threads 8 --load-threads 4 --requests 1000 --program p --also q",
     "json --binary p --module m --redis r --preload l --scale 0.5",
     "large-commands a=p b=q --elements 9 --pin --preload l",
