@@ -123,6 +123,25 @@ fi
 RUSSET_TEST_PROMETHEUS=$(PATH=$prometheus/usr/bin:$PATH command -v prometheus || true)
 export RUSSET_TEST_PROMETHEUS
 
+say "PostgreSQL"
+# Installing the package would create and start a database, so it is only unpacked. The tests run it as the user nobody,
+# who may be unable to read the checkout.
+postgres=/opt/russet-test-postgres
+find_postgres() { find /usr/lib/postgresql $postgres -name initdb -printf '%h\n' 2>/dev/null | sort -V | tail -n 1; }
+if [ -z "${RUSSET_TEST_POSTGRES:-$(find_postgres)}" ] && command -v apt-get >/dev/null; then
+  server_package=$(apt-cache depends postgresql | awk '$1 == "Depends:" { print $2; exit }')
+  packages=("$server_package" "${server_package/-/-client-}")
+  mapfile -t postgres_libraries < <(apt-cache depends "${packages[@]}" | awk '$1 == "Depends:" && $2 ~ /^lib/ && $2 !~ /llvm/ { print $2 }')
+  download=$(mktemp -d)
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${postgres_libraries[@]}" &&
+    (cd "$download" && apt-get download -qq "${packages[@]}") &&
+    for package in "$download"/*.deb; do as_root dpkg -x "$package" $postgres; done ||
+    echo "Cannot install PostgreSQL." >&2
+  rm -r "$download"
+fi
+RUSSET_TEST_POSTGRES=${RUSSET_TEST_POSTGRES:-$(find_postgres || true)}
+export RUSSET_TEST_POSTGRES
+
 say "reference servers"
 servers=$(scripts/reference-servers)
 while IFS= read -r assignment; do

@@ -5,6 +5,7 @@ pub mod bus;
 pub mod handshake;
 pub mod json;
 pub mod monitor_line;
+pub mod pgoutput;
 pub mod reply_scanner;
 pub mod search;
 pub mod sketch;

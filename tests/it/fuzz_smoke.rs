@@ -57,6 +57,41 @@ fn smoke_changed(target: &str, driver: fn(&[u8]), samples: &[&[u8]], rounds: u64
 }
 
 #[test]
+fn a_replication_stream_of_postgresql_has_the_same_keys_in_any_pieces() {
+    let message = |parts: &[&[u8]]| {
+        let payload = [&b"w"[..], &[0; 24], &parts.concat()].concat();
+        [&b"d"[..], &(payload.len() as u32 + 4).to_be_bytes(), &payload].concat()
+    };
+    let table = &[0, 0, 0, 1];
+    let sample = [
+        message(&[b"B", &[0; 16], &[0, 0, 0, 99]]),
+        message(&[
+            b"R",
+            table,
+            b"public\0t\0f\0\x03",
+            b"\x01id\0\0\0\0\x17\0\0\0\0",
+            b"\x01name\0\0\0\0\x19\0\0\0\0",
+            b"\0token\0\0\0\0\x11\0\0\0\0",
+        ]),
+        message(&[b"I", table, b"N\0\x03t\0\0\0\x017nt\0\0\0\x04\\x0a"]),
+        message(&[b"U", table, b"O\0\x03t\0\0\0\x017t\0\0\0\x03k:An", b"N\0\x03t\0\0\0\x018un"]),
+        message(&[b"D", table, b"K\0\x03t\0\0\0\x018nn"]),
+        message(&[b"T", table, b"\0", table]),
+        message(&[b"C", &[0; 9], &[0, 0, 0, 0, 0, 0, 0, 5], &[0; 8]]),
+        [&b"d\0\0\0\x16k"[..], &[0, 0, 0, 0, 0, 0, 0, 9], &[0; 9]].concat(),
+    ]
+    .concat();
+    let (changes, consumed) = drivers::pgoutput::follow(&sample, 1);
+    let keys: Vec<String> = changes.keys.iter().map(|key| key.name.escape_ascii().to_string()).collect();
+    assert_eq!(keys, ["k:7", "k:-", "k:0a", "k:7", "k:8", "k:k:a", "k:A", "k:8", "k:-"]);
+    assert_eq!(
+        (changes.purges.len(), changes.reached.map(|position| position.0), consumed),
+        (2, Some(9), sample.len())
+    );
+    smoke_changed("pgoutput", drivers::pgoutput::run, &[&sample], 3000);
+}
+
+#[test]
 fn lines_of_monitor_are_read_back_exactly() {
     let samples: [&[u8]; 3] = [
         b"1700000000.123456 [0 10.0.0.5:41234] \"SET\" \"a\\\"] \\\"b\" \"\\x00\\r\\n\"\r\n",

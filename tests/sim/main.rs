@@ -20,6 +20,7 @@ mod graceful_failover;
 mod handover;
 mod history;
 mod interrupted_shutdown;
+mod invalidator;
 mod joint_elections;
 mod log_rate;
 mod member_expiry;

@@ -21,6 +21,7 @@ mod image;
 mod included_users;
 mod included_values;
 mod info_lines;
+mod invalidator;
 mod lazyfree;
 mod load;
 mod logging;

@@ -60,7 +60,7 @@ impl Authority {
     }
 
     /// Writes a certificate for this name, and its key, as `{file}.crt` and `{file}.key`.
-    fn sign(&self, file: &str, common_name: &str) {
+    pub(crate) fn sign(&self, file: &str, common_name: &str) {
         self.sign_with(file, common_name, &new_key());
     }
 
@@ -79,7 +79,7 @@ impl Authority {
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem()).expect("a file");
     }
 
-    fn path(&self, file: &str) -> String {
+    pub(crate) fn path(&self, file: &str) -> String {
         self.dir.join(file).display().to_string()
     }
 
