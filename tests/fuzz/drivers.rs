@@ -34,7 +34,7 @@ use russet_data::persistence::aof::{CommandReader, Manifest, Source, Stop};
 use russet_data::persistence::rdb::{
     BuildLimits, Head, Item as RdbItem, LoadOptions, RdbLoader, Reader, decode, encode,
 };
-use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Globals, Kind, Random, Run, Step, Versions};
 use russet_server::acl::{self, Acl, NewChannels};
 use russet_server::state::{CommandTable, permission};
 
@@ -893,7 +893,9 @@ fn run_lua(script: &str, data: &[u8]) {
     }
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
     let kept = ENGINE.take();
-    let new = || Engine::new(Kind::Eval, 16 << 20, versions, Random::default()).expect("room for a Lua state");
+    let new = || {
+        Engine::new(Kind::Eval, 16 << 20, versions, Globals::Standard, Random::default()).expect("room for a Lua state")
+    };
     let mut engine = kept.unwrap_or_else(new);
     let slot = engine.compile(script.as_bytes()).expect("a script");
     let (first, second) = data.split_at(data.len().min(usize::from(data.first().copied().unwrap_or(0)) % 32));

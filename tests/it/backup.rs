@@ -373,3 +373,15 @@ fn a_sealed_backup_is_removed_when_it_is_old_enough() {
     node.advance_ms(2_000);
     assert_eq!((state(&mut node).as_str(), names_in(&node, "backupdir").len()), ("idle", 0));
 }
+
+#[test]
+fn the_base_of_a_backup_that_a_transaction_starts_holds_the_whole_transaction() {
+    let mut node = TestNode::new(&[]);
+    for request in ["MULTI", "SET early v", "BACKUP START", "SET afterwards v"] {
+        node.ask(request);
+    }
+    assert_eq!(node.ask("EXEC"), "[OK OK OK]");
+    node.advance_ms(1000);
+    let base = read_all(&node.host.disk, Path::new("backupdir/appendonly.aof.1.base.rdb")).expect("the backup's base");
+    assert!(String::from_utf8_lossy(&base).contains("afterwards"));
+}

@@ -3,7 +3,7 @@
 
 use russet_core::base::Texts;
 use russet_core::resp::Proto;
-use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Globals, Kind, Random, Run, Step, Versions};
 
 use crate::runner::check;
 
@@ -15,7 +15,7 @@ const TICKS_WITHOUT_END: u32 = 500;
 
 fn engine() -> Engine {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
-    Engine::new(Kind::Eval, MEMORY_MAX, versions, Random::default()).expect("room for a state")
+    Engine::new(Kind::Eval, MEMORY_MAX, versions, Globals::Standard, Random::default()).expect("room for a state")
 }
 
 fn run(engine: &mut Engine, script: &str) -> Result<Vec<u8>, String> {
@@ -375,7 +375,7 @@ fn ticks_of(engine: &mut Engine, script: &str) -> usize {
 
 fn large_engine() -> Engine {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
-    Engine::new(Kind::Eval, 256 << 20, versions, Random::default()).expect("room for a state")
+    Engine::new(Kind::Eval, 256 << 20, versions, Globals::Standard, Random::default()).expect("room for a state")
 }
 
 #[test]

@@ -66,6 +66,8 @@ fn replicas_receive_the_same_commands_as_from_redis() {
         ("MULTI\nPUBLISH c m\nEXEC\n", "[SELECT 0][PUBLISH c m]"),
         ("MULTI\nPUBLISH c m\nINCR n\nEXEC\n", "[MULTI][PUBLISH c m][INCR n][EXEC]"),
         ("EVAL \"redis.set_repl(redis.REPL_NONE) redis.call('PUBLISH', 'c', 'm')\" 0\n", ""),
+        ("EVAL \"redis.set_repl(redis.REPL_AOF) redis.call('INCR', 'n') redis.call('INCR', 'n')\" 0\n", ""),
+        ("MULTI\nPUBLISH c m\nPUBLISH c n\nEXEC\n", "[MULTI][PUBLISH c m][PUBLISH c n][EXEC]"),
         ("set k v pxat 9999999999999\n", "[set k v pxat 9999999999999]"),
     ] {
         node.send("a", requests.as_bytes());

@@ -45,6 +45,15 @@ pub struct Versions {
     pub server_name: &'static str,
 }
 
+/// The global functions that scripts find.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Globals {
+    #[default]
+    Standard,
+    /// Also `getfenv`, `setfenv` and `newproxy`.
+    WithDeprecated,
+}
+
 /// The index at which a Lua state stores a compiled script or function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slot(u32);
@@ -209,10 +218,10 @@ pub struct Engine {
 
 impl Engine {
     /// Creates a Lua state that may use `memory_max` bytes. None if its stack cannot be allocated.
-    pub fn new(kind: Kind, memory_max: usize, versions: Versions, random: Random) -> Option<Engine> {
+    pub fn new(kind: Kind, memory_max: usize, versions: Versions, globals: Globals, random: Random) -> Option<Engine> {
         let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Request, Pause>, request: Request| {
             // If the state cannot be created, the coroutine ends and `resume` reports the failure.
-            if let Err(error) = live(yielder, request, kind, memory_max, (versions, random)) {
+            if let Err(error) = live(yielder, request, kind, memory_max, globals, (versions, random)) {
                 log::warning(&format!("Cannot create a Lua state: {error}"));
             }
         });
@@ -456,6 +465,7 @@ fn live(
     mut request: Request,
     kind: Kind,
     memory_max: usize,
+    globals: Globals,
     (versions, random): (Versions, Random),
 ) -> mlua::Result<()> {
     let libs = StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::OS;
@@ -508,7 +518,7 @@ fn live(
         lua.set_named_registry_value("russet.tick", tick)?;
         let kind_name = if kind == Kind::Eval { "eval" } else { "function" };
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=russet");
-        let parts: Table = prelude.call((native, kind_name))?;
+        let parts: Table = prelude.call((native, kind_name, globals == Globals::WithDeprecated))?;
         let engine = Parts {
             compile: parts.raw_get("compile")?,
             forget: parts.raw_get("forget")?,

@@ -30,7 +30,7 @@ mod user;
 mod words;
 
 pub use cache::{ScriptCache, Sha, Stay};
-pub use engine::{Call, End, Engine, Kind, Registration, Repeated, Run, Slot, Step, Versions};
+pub use engine::{Call, End, Engine, Globals, Kind, Registration, Repeated, Run, Slot, Step, Versions};
 pub use functions::{Function, Libraries, Library, library_of, parse_metadata};
 pub use random::Random;
 pub use shebang::{ScriptFlags, Shebang};

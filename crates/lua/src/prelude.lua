@@ -1,6 +1,6 @@
 -- The globals of Redis, which every script finds, and the functions that execute the engine's requests.
--- `native` holds what Rust provides, `kind` is "eval" or "function".
-local native, kind = ...
+-- `native` holds what Rust provides, `kind` is "eval" or "function", `has_deprecated` is `lua-enable-deprecated-api`.
+local native, kind, has_deprecated = ...
 
 local value_of, pause, freeze, wrap = native.value_of, native.pause, native.freeze, native.wrap
 
@@ -133,6 +133,97 @@ globals.collectgarbage = wrap(function(...)
   end
   return collectgarbage, ...
 end)
+
+if has_deprecated then
+  -- The environment of a function, or of the function at a stack level of the script. Nil for anything else, such as
+  -- level 0, which stands for the globals of all scripts.
+  local function environment_of(target)
+    if type(target) == "function" then
+      return getfenv(target)
+    end
+    local level = tonumber(target)
+    if level and level >= 1 and level < 1e6 then
+      -- This function, its caller and the wrapper lie above the script's frame.
+      local environment = getfenv(level + 3)
+      return environment
+    end
+  end
+
+  -- The functions of this file have Lua's own globals, which a script must neither read nor replace.
+  globals.getfenv = wrap(function(target)
+    if target == nil then
+      target = 1
+    end
+    local environment = environment_of(target)
+    if environment == nil and tonumber(target) ~= 0 then
+      error("bad argument #1 to 'getfenv' (invalid level)", 3)
+    elseif environment == nil or environment == _G then
+      environment = globals
+    end
+    return nil, environment
+  end)
+
+  globals.setfenv = wrap(function(target, ...)
+    local environment = environment_of(target)
+    if environment == nil or environment == _G then
+      error("'setfenv' cannot change environment of given object", 3)
+    end
+    return setfenv, target, ...
+  end)
+
+  -- A finalizer could run during another user's script. A script therefore gets a stand-in for a proxy's metatable,
+  -- to which every event but `__gc` is forwarded.
+  local stand_ins = setmetatable({}, { __mode = "kv" })
+  local forwarding = "__add __call __concat __div __le __len __lt __mod __mul __pow __sub __unm"
+
+  local function forward(metatable, stand_in)
+    for event in forwarding:gmatch("%S+") do
+      metatable[event] = function(...)
+        return stand_in[event](...)
+      end
+    end
+    function metatable.__index(proxy, key)
+      local handler = stand_in.__index
+      if type(handler) == "function" then
+        return handler(proxy, key)
+      end
+      return handler[key]
+    end
+    function metatable.__newindex(proxy, key, value)
+      local handler = stand_in.__newindex
+      if type(handler) == "function" then
+        return handler(proxy, key, value)
+      end
+      handler[key] = value
+    end
+    function metatable.__eq(one, other)
+      return stand_in.__eq and stand_in.__eq(one, other)
+    end
+    function metatable.__tostring(proxy)
+      if stand_in.__tostring then
+        return stand_in.__tostring(proxy)
+      end
+      return "userdata: <opaque>"
+    end
+  end
+
+  function globals.newproxy(model)
+    if model and model ~= true then
+      if not stand_ins[model] then
+        error("bad argument #1 to 'newproxy' (boolean or proxy expected)", 2)
+      end
+      local sibling = newproxy(model)
+      stand_ins[sibling] = stand_ins[model]
+      return sibling
+    end
+    local proxy, stand_in = newproxy(true), {}
+    local metatable = getmetatable(proxy)
+    forward(metatable, stand_in)
+    metatable.__metatable = model and stand_in or false
+    stand_ins[proxy] = model and stand_in or nil
+    return proxy
+  end
+end
 
 -- The libraries.
 local string_table = copy(string, "byte char dump find format gfind gmatch gsub len lower match rep reverse sub upper")

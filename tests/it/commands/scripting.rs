@@ -4,7 +4,7 @@ use russet_core::base::Texts;
 use russet_core::base::crc::crc64;
 use russet_core::base::disk::{MemoryDisk, read_all};
 use russet_data::persistence::rdb::functions::dump;
-use russet_lua::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_lua::{End, Engine, Globals, Kind, Random, Run, Step, Versions};
 
 use crate::runner::{TestNode, check, check_with, check3, encode, run};
 
@@ -930,7 +930,8 @@ fn loading_a_library_from_a_file_has_a_time_limit() {
 #[test]
 fn scripts_that_exceed_resource_limits_fail() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
-    let mut engine = Engine::new(Kind::Eval, 32 << 20, versions, Random::default()).expect("room for a state");
+    let mut engine =
+        Engine::new(Kind::Eval, 32 << 20, versions, Globals::Standard, Random::default()).expect("room for a state");
     let scripts = [
         "local s='x' while true do s=s..s end",
         "local t={} while true do t[#t+1]={} end",
@@ -975,7 +976,8 @@ fn scripts_that_exceed_resource_limits_fail() {
 #[test]
 fn a_lua_state_can_be_discarded_while_its_script_runs() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
-    let mut engine = Engine::new(Kind::Eval, 32 << 20, versions, Random::default()).expect("room for a state");
+    let mut engine =
+        Engine::new(Kind::Eval, 32 << 20, versions, Globals::Standard, Random::default()).expect("room for a state");
     let slot = engine.compile(b"while true do pcall(redis.call,'PING') end").expect("a script");
     let run = Run {
         slot,
@@ -1024,7 +1026,8 @@ fn select_and_setresp_apply_only_within_the_script() {
 #[test]
 fn the_interrupt_hook_may_fire_at_any_instruction() {
     let versions = Versions { redis: "7.4.0", server: "0.1.0", server_name: "russet" };
-    let mut engine = Engine::new(Kind::Functions, 32 << 20, versions, Random::default()).expect("room for a state");
+    let mut engine = Engine::new(Kind::Functions, 32 << 20, versions, Globals::Standard, Random::default())
+        .expect("room for a state");
     for number in 0..5000 {
         let mut step = engine.load(b"redis.register_function('f',function() return 1 end)");
         while matches!(step, Step::Tick) {

@@ -68,7 +68,7 @@ impl Notify {
         if classes == Notify::ALL_CLASSES {
             text.push('A');
         }
-        let order = "g$lshzxetdbapKEmnocSTIV";
+        let order = "g$lshzxetdbapnocKEmSTIV";
         for letter in order.chars() {
             let Some((flag, _)) = Notify::ALL.iter().find(|(_, name)| name.starts_with(letter)) else { continue };
             if self.has(*flag) && !(classes == Notify::ALL_CLASSES && Notify::ALL_CLASSES.has(*flag)) {
@@ -88,6 +88,7 @@ mod tests {
         assert_eq!(Notify::parse("KEA").unwrap().letters(), "AKE");
         assert_eq!(Notify::parse("Kg$").unwrap().letters(), "g$K");
         assert_eq!(Notify::parse("KEAm").unwrap().letters(), "AKEm");
+        assert_eq!(Notify::parse("SmEKconA").unwrap().letters(), "AnocKEmS");
         assert_eq!(Notify::parse("Kq"), None);
         assert_eq!(Notify::parse("").unwrap().letters(), "");
     }

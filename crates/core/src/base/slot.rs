@@ -29,6 +29,15 @@ impl Slot {
         Slot(crc16(hashed) & (SLOTS - 1) as u16)
     }
 
+    /// The slot of all keys that a pattern of SORT can form; `None` if they may lie in several. The text substituted for
+    /// `*` may contain braces, so only a hash tag before it counts.
+    pub fn of_sort_pattern(pattern: &[u8]) -> Option<Slot> {
+        let Some(star) = memchr::memchr(b'*', pattern) else { return Some(Slot::of_key(pattern)) };
+        let open = memchr::memchr(b'{', &pattern[..star])?;
+        let close = memchr::memchr(b'}', &pattern[open..star])?;
+        (close > 1).then(|| Slot::of_key(pattern))
+    }
+
     /// All slots in order.
     pub fn all() -> impl DoubleEndedIterator<Item = Slot> + ExactSizeIterator {
         (0..SLOTS as u16).map(Slot)

@@ -105,8 +105,7 @@ fn check_names(pairs: &[(&[u8], &[u8])], permit: Permit) -> Result<Vec<&'static 
         if flags.contains(Flags::DENY_LOADING) && permit.loading {
             return Err("LOADING Redis is loading the dataset in memory".to_owned());
         }
-        // As in Redis, a name and its alias may both be given, and the later one takes effect.
-        if pairs[..directives.len()].iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        if directives.iter().any(|known| known.name() == directive.name()) {
             return Err(failed(name, "duplicate parameter"));
         }
         directives.push(directive);

@@ -3,7 +3,7 @@
 use super::choice::not_one_of;
 use super::setting::{Line, Origin, Setting, Shape, Text, only_word};
 use crate::base::Notify;
-use crate::base::number::{format_f64, parse_f64, parse_i64, parse_memory};
+use crate::base::number::{MemoryError, format_f64, parse_f64, parse_i64, parse_memory};
 
 /// The value of `rdbcompression`: yes or no. The names of Valkey's compression codecs are accepted as yes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +131,15 @@ impl OutputBufferLimits {
     }
 }
 
+/// Parses the size of a limit, which saturates.
+fn parse_limit(word: &[u8]) -> Option<u64> {
+    match parse_memory(word) {
+        Ok(bytes) => Some(bytes),
+        Err(MemoryError::TooLarge) => Some(u64::MAX),
+        Err(MemoryError::Malformed) => None,
+    }
+}
+
 impl Setting for OutputBufferLimits {
     const SHAPE: Shape = Shape::Words("groups of class, hard limit, soft limit, soft seconds");
     const IS_LIST: bool = true;
@@ -146,8 +155,8 @@ impl Setting for OutputBufferLimits {
         for [class, hard, soft, seconds] in groups {
             let limit = self.class_mut(class).ok_or("Invalid client class specified in buffer limit configuration.")?;
             let seconds = parse_i64(seconds).filter(|seconds| (0..=i64::from(i32::MAX)).contains(seconds));
-            let (Ok(hard_bytes), Ok(soft_bytes), Some(soft_seconds)) =
-                (parse_memory(hard), parse_memory(soft), seconds)
+            let (Some(hard_bytes), Some(soft_bytes), Some(soft_seconds)) =
+                (parse_limit(hard), parse_limit(soft), seconds)
             else {
                 return Err("Error in hard, soft or soft_seconds setting in buffer limit configuration.".to_owned());
             };
@@ -574,6 +583,7 @@ impl SlotStats {
     pub const NO: SlotStats = SlotStats(0);
     pub const CPU: SlotStats = SlotStats(1);
     pub const NET: SlotStats = SlotStats(2);
+    pub const MEM: SlotStats = SlotStats(4);
     const NAMES: &[&str] = &["no", "yes", "cpu", "net", "mem"];
     /// The bits of each name.
     const BITS: [u8; 5] = [0, 7, 1, 2, 4];

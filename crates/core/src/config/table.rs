@@ -288,8 +288,8 @@ directives! {
         "lfu-decay-time" => lfu_decay_time: i32 = 1, MODIFIABLE, int(0, INT_MAX);
         /// Effort spent on active expiration.
         "active-expire-effort" => active_expire_effort: i32 = 1, UNUSED, int(1, 10);
-        /// Lazily expire arbitrary keys that nested commands access.
-        "lazyexpire-nested-arbitrary-keys" => lazyexpire_nested_arbitrary_keys: bool = true, HIDDEN.or(UNUSED);
+        /// Let SCAN and RANDOMKEY delete the expired keys that they find in a transaction or script.
+        "lazyexpire-nested-arbitrary-keys" => lazyexpire_nested_arbitrary_keys: bool = true, HIDDEN;
         /// Report histograms of the memory of collections in INFO keysizes.
         "key-memory-histograms" => key_memory_histograms: bool = false, MODIFIABLE;
         /// Free evicted values on a background thread.
@@ -363,9 +363,9 @@ directives! {
         /// Whether background saves fork.
         "forkless-policy" => forkless_policy: ForklessPolicy = ForklessPolicy::RequireFork, UNUSED;
         /// Backup to load instead of the server's own files, as rdb:PATH or aof:PATH. Give it for one start only.
-        "preload-file" => preload_file: Text = Text::default(), IMMUTABLE.or(HIDDEN), Shape::Text(check::preload_file);
+        "preload-file" => preload_file: Text = Text::default(), IMMUTABLE, Shape::Text(check::preload_file);
         /// Directory of backups below the working directory.
-        "backupdirname" => backupdirname: Text = Text::from("backupdir"), IMMUTABLE.or(HIDDEN), Shape::Text(check::backupdirname);
+        "backupdirname" => backupdirname: Text = Text::from("backupdir"), IMMUTABLE, Shape::Text(check::backupdirname);
         /// Seconds that a sealed backup is kept (0 is no limit).
         "backup-sealed-ttl" => backup_sealed_ttl: i64 = 0, MODIFIABLE, int(0, LONG_MAX);
         /// Microseconds to wait at each key saved; for tests.
@@ -572,8 +572,8 @@ directives! {
         "cluster-bus-previous-secret" => cluster_bus_previous_secret: Text = Text::default(), SENSITIVE;
         /// Reject bus links that are not authenticated by the secret. Enable it once every node has the secret.
         "cluster-bus-require-auth" => cluster_bus_require_auth: bool = false, MODIFIABLE;
-        /// Percentage of commands sampled for cluster compatibility.
-        "cluster-compatibility-sample-ratio" => cluster_compatibility_sample_ratio: i32 = 0, ABSENT, int(0, 100);
+        /// Percentage of a standalone server's requests that are checked for `cluster_incompatible_ops` in INFO.
+        "cluster-compatibility-sample-ratio" => cluster_compatibility_sample_ratio: i32 = 0, MODIFIABLE, int(0, 100);
         /// Collect per-slot CPU and network statistics for CLUSTER SLOT-STATS. Memory is not tracked.
         "cluster-slot-stats-enabled" => cluster_slot_stats_enabled: SlotStats = SlotStats::NO, MODIFIABLE;
         /// Lag at which a slot migration pauses writes if it cannot reach slot-migration-max-failover-repl-bytes.
@@ -596,8 +596,8 @@ directives! {
     section "Scripting and monitoring" {
         /// Milliseconds that a script may run before other clients receive BUSY.
         "busy-reply-threshold" | "lua-time-limit" => busy_reply_threshold: i64 = 5000, MODIFIABLE, int(0, LONG_MAX);
-        /// Enable deprecated Lua functions.
-        "lua-enable-deprecated-api" => lua_enable_deprecated_api: bool = false, IMMUTABLE.or(HIDDEN).or(ABSENT);
+        /// Provide `getfenv`, `setfenv` and `newproxy` to scripts.
+        "lua-enable-deprecated-api" => lua_enable_deprecated_api: bool = false, IMMUTABLE.or(HIDDEN);
         /// Enable insecure Lua functions.
         "lua-enable-insecure-api" => lua_enable_insecure_api: bool = false, PROTECTED.or(HIDDEN).or(ABSENT);
         /// Memory for cached EVAL scripts, in bytes or percent of maxmemory (0 is no limit).

@@ -46,6 +46,11 @@ impl<'a> Reply<'a> {
         self.proto == Proto::Resp3
     }
 
+    /// The client's unsent output, to which this reply is appended.
+    pub fn unsent(&self) -> &Output {
+        self.out
+    }
+
     /// The number of unsent bytes in the output.
     pub fn len(&self) -> usize {
         self.out.len()

@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicPtr, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -29,6 +29,12 @@ const TEMPLATES_MAX: usize = 4096;
 const BYTES_MAX: usize = 16 << 20;
 /// How many hashes must share their field names before those become a template.
 const SEEN_MIN: u32 = 64;
+/// While there are fewer templates than this, with fewer bytes of names, the directives convert even the first hash of
+/// a shape.
+const EAGER_TEMPLATES_MAX: usize = 256;
+const EAGER_BYTES_MAX: usize = 1 << 20;
+/// The count of a candidate whose template will be sticky.
+const SEEN_STICKY: u32 = u32::MAX;
 /// The maximum number of candidates: sets of field names whose occurrences are counted until they become a template.
 /// Half of them suffice for the hints of all templates.
 const CANDIDATES_MAX: usize = 2 * TEMPLATES_MAX + 2;
@@ -40,6 +46,8 @@ static TEMPLATES: [AtomicPtr<Template>; TEMPLATES_MAX] =
 /// the templates, so that a snapshot's thread does not invalidate the cache lines that readers need.
 static OWNERS: [AtomicUsize; TEMPLATES_MAX] = [const { AtomicUsize::new(0) }; TEMPLATES_MAX];
 static KNOWN: Mutex<Option<Known>> = Mutex::new(None);
+/// Whether any template has been sticky, or was announced as sticky. Until then, loading need not look for them.
+static HAS_STICKY: AtomicBool = AtomicBool::new(false);
 
 /// The field names that a group of hashes share, sorted by length and then bytewise.
 #[derive(Debug)]
@@ -47,6 +55,9 @@ pub struct Template {
     number: u16,
     shape: Shape,
     names: Vec<Box<[u8]>>,
+    /// Whether a client has asked for this template with HIMPORT, or for the one that it was derived from. Its hashes
+    /// then move to another template when a field is added or removed.
+    is_sticky: AtomicBool,
 }
 
 /// Which hashes share a template. The same names can have one template of each kind.
@@ -99,15 +110,34 @@ impl Shape {
 
     /// Counts a hash of this shape. Returns whether the shape has a template, or is common enough to get one.
     pub(crate) fn count_occurrence(self) -> bool {
+        lock().get_or_insert_default().count_occurrence(self)
+    }
+
+    /// Like `count_occurrence`, but while there are few templates, every shape is common enough.
+    pub(crate) fn count_occurrence_eagerly(self) -> bool {
+        let mut known = lock();
+        let known = known.get_or_insert_default();
+        let has_few = known.templates.len() < EAGER_TEMPLATES_MAX && known.bytes < EAGER_BYTES_MAX;
+        has_few || known.count_occurrence(self)
+    }
+
+    /// Whether this shape has a sticky template, or a hint has announced one.
+    pub(crate) fn is_sticky(self) -> bool {
         let key = self.key();
         let mut known = lock();
         let known = known.get_or_insert_default();
-        if known.templates.contains_key(&key) {
-            return true;
+        match known.templates.get(&key) {
+            Some(&number) if HeldTemplate::new(number).is_sticky() => true,
+            _ => known.candidates(self.kind).get(&key) == Some(&SEEN_STICKY),
         }
-        let seen = known.occurrences(self);
-        *seen = seen.saturating_add(1);
-        *seen >= SEEN_MIN && known.has_capacity(self.kind, 0)
+    }
+
+    /// Whether a hash that has left its template may get this one. Such hashes pass through many shapes, so they do not
+    /// use the reserve of the sorted templates.
+    pub(crate) fn admits_successor(self) -> bool {
+        let mut known = lock();
+        let known = known.get_or_insert_default();
+        known.templates.contains_key(&self.key()) || known.has_capacity(TemplateKind::Ordered, 0)
     }
 
     /// The template of this shape, if it exists. `names` are those of the shape, sorted.
@@ -133,9 +163,9 @@ impl Shape {
         }
         let number = known.free_numbers.pop().unwrap_or(known.templates.len() as u16);
         known.bytes += bytes;
-        known.candidates(self.kind).remove(&key);
+        let is_sticky = AtomicBool::new(known.candidates(self.kind).remove(&key) == Some(SEEN_STICKY));
         known.templates.insert(key, number);
-        let template = Box::new(Template { number, shape: self, names: names.map(Box::from).collect() });
+        let template = Box::new(Template { number, shape: self, names: names.map(Box::from).collect(), is_sticky });
         TEMPLATES[usize::from(number)].store(Box::into_raw(template), Release);
         Some(HeldTemplate::new(number))
     }
@@ -155,6 +185,17 @@ impl Shape {
 }
 
 impl Known {
+    fn count_occurrence(&mut self, shape: Shape) -> bool {
+        if self.templates.contains_key(&shape.key()) {
+            return true;
+        }
+        let seen = self.occurrences(shape);
+        if *seen < SEEN_STICKY - 1 {
+            *seen += 1;
+        }
+        *seen >= SEEN_MIN && self.has_capacity(shape.kind, 0)
+    }
+
     /// The count of a candidate. If there are too many candidates, at least the rarer half is forgotten first.
     fn occurrences(&mut self, shape: Shape) -> &mut u32 {
         let candidates = self.candidates(shape.kind);
@@ -279,6 +320,19 @@ impl Template {
         self.shape.kind
     }
 
+    #[inline]
+    pub(crate) fn is_sticky(&self) -> bool {
+        self.is_sticky.load(Relaxed)
+    }
+
+    pub(crate) fn make_sticky(&self) {
+        // Checked first, so that other threads keep their copies of the cache line.
+        if !self.is_sticky() {
+            self.is_sticky.store(true, Relaxed);
+            HAS_STICKY.store(true, Relaxed);
+        }
+    }
+
     /// The shape of this template's names and one more, for a template of `kind`.
     pub(crate) fn shape_with(&self, kind: TemplateKind, name: &[u8]) -> Shape {
         Shape { kind, ..self.shape }.with(name)
@@ -309,6 +363,12 @@ pub(super) fn release(value: &[u8]) {
 fn owners_of(value: &[u8]) -> Option<&'static AtomicUsize> {
     let number = u16::from_le_bytes(*value.first_chunk()?);
     OWNERS.get(usize::from(number))
+}
+
+/// False if `Shape::is_sticky` is false for every shape.
+#[inline]
+pub(crate) fn may_have_sticky_shapes() -> bool {
+    HAS_STICKY.load(Relaxed)
 }
 
 /// The number of templates, and the bytes of their names.

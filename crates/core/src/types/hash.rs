@@ -494,7 +494,8 @@ fn make_pairs(entry: &mut EntryMut<'_>) {
     entry.replace_value(Type::Hash, NewValue::Bytes(Encoding::Packed, &pairs));
 }
 
-/// Builds a hash value and passes it to `write`. The fields must be distinct and in template order.
+/// Builds a hash value, with a sticky template if possible, and passes it to `write`. The fields must be distinct and in
+/// template order.
 pub fn with_value<'p>(
     pairs: impl Iterator<Item = (&'p [u8], &'p [u8])> + Clone,
     limits: Limits,
@@ -504,24 +505,25 @@ pub fn with_value<'p>(
     let count = pairs.clone().count();
     let is_short = pairs.clone().all(|(name, value)| name.len().max(value.len()) <= limits.bytes);
     let bytes: usize = pairs.clone().map(|(name, value)| name.len() + value.len()).sum();
-    if count > limits.entries || !is_short || bytes >= PACKED_BYTES_MAX / 2 {
+    let is_small = count <= limits.entries && is_short && bytes < PACKED_BYTES_MAX / 2;
+    let names = pairs.clone().map(|(name, _)| name);
+    let template =
+        if is_small { HeldTemplate::share(names) } else { hash_template::imported_table_template(names, bytes, seed) };
+    if let Some(template) = template {
+        template.make_sticky();
+        write(NewValue::Bytes(Encoding::Template, &template_value(&template, pairs.map(|(_, value)| value))));
+    } else if is_small {
+        let mut packed = packed::EMPTY.to_vec();
+        for (name, value) in pairs {
+            packed::push_back(&mut packed, &[Item::from_text(name), Item::from_text(value)]);
+        }
+        write(NewValue::Bytes(Encoding::Packed, &packed));
+    } else {
         let mut dict = Dict::sized_for(pairs.clone(), seed);
         for (name, value) in pairs {
             dict.insert(name, value, None);
         }
-        return write(NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
-    }
-    match HeldTemplate::share(pairs.clone().map(|(name, _)| name)) {
-        Some(template) => {
-            write(NewValue::Bytes(Encoding::Template, &template_value(&template, pairs.map(|pair| pair.1))))
-        }
-        None => {
-            let mut packed = packed::EMPTY.to_vec();
-            for (name, value) in pairs {
-                packed::push_back(&mut packed, &[Item::from_text(name), Item::from_text(value)]);
-            }
-            write(NewValue::Bytes(Encoding::Packed, &packed));
-        }
+        write(NewValue::Object(Encoding::Dict, Box::new(Object::Dict(dict))));
     }
 }
 

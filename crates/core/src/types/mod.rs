@@ -39,7 +39,10 @@ pub use filter::Filter;
 pub use geo::{LATITUDE_MAX, LONGITUDE_MAX, Point, Shape};
 pub use geo_circle::Circle;
 pub use geo_polygon::Polygon;
-pub use hash_template::{TemplateRange, entry_with_template, has_sorted_template, is_table_template, restore_template};
+pub use hash_template::{
+    TemplateRange, adopt_sticky_template, entry_with_template, has_sorted_template, import_template, is_table_template,
+    restore_template,
+};
 pub use label_index::{LabelCursor, LabelIndex, LabelScan};
 pub use list_compression::compress_list;
 pub use lookup::{Expiries, Lookup};

@@ -642,6 +642,17 @@ impl Db<'_> {
         None
     }
 
+    /// Calls `read` with expired keys hidden instead of deleted.
+    pub fn without_lazy_expiry<R>(&mut self, read: impl FnOnce(&mut Self) -> R) -> R {
+        let on_due = self.keyspace.policy.on_due;
+        if on_due == OnDue::Delete {
+            self.keyspace.policy.on_due = OnDue::Hide;
+        }
+        let result = read(self);
+        self.keyspace.policy.on_due = on_due;
+        result
+    }
+
     /// Has this key expired?
     pub(crate) fn is_due(&self, entry: EntryRef<'_>) -> bool {
         is_due(entry.expire_at(), self.keyspace.now.0)

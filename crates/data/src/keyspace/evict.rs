@@ -243,6 +243,12 @@ impl Keyspace {
         is_evicted
     }
 
+    /// Whether `policy` could evict a key if it were not blessed.
+    pub fn has_blessed_candidates(&self, policy: EvictionPolicy) -> bool {
+        let mut dbs = self.occupied.0.iter().filter(|index| !self.exempt.contains(index));
+        dbs.any(|index| self.dbs[usize::from(index.0)].blessed(policy.volatile_only) > 0)
+    }
+
     /// After `evict_one` has failed: is there an evictable key, which a later call will find?
     pub fn is_searching_for_victim(&self) -> bool {
         self.evict_pool.is_search_unfinished

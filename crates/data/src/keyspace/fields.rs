@@ -12,6 +12,13 @@ use super::db::is_due;
 use super::event::Vanished;
 use super::{Db, DbIndex, Keyspace, Notify, OnDue};
 
+/// Whether the expiry of a key's last subkey is announced before the deletion of the key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LastExpiry {
+    Announced,
+    Omitted,
+}
+
 impl Db<'_> {
     /// Calls `change` on the hash or set stored at `key`, and updates the index of field expiries. Returns None if the
     /// key does not exist.
@@ -35,6 +42,16 @@ impl Db<'_> {
 
     /// Deletes the expired fields among `names`. Deletes the hash too if no field remains.
     pub fn expire_fields<'f>(&mut self, key: &[u8], names: impl IntoIterator<Item = &'f [u8]>) {
+        self.expire_named(key, names, LastExpiry::Announced);
+    }
+
+    /// Like `expire_fields`, for the commands that predate field expiry. As in Redis, the only event for a hash's last
+    /// field is then `del`.
+    pub fn expire_looked_up_fields<'f>(&mut self, key: &[u8], names: impl IntoIterator<Item = &'f [u8]>) {
+        self.expire_named(key, names, LastExpiry::Omitted);
+    }
+
+    fn expire_named<'f>(&mut self, key: &[u8], names: impl IntoIterator<Item = &'f [u8]>, last: LastExpiry) {
         let now = self.keyspace.now.0;
         if self.keyspace.policy.on_due != OnDue::Delete
             || self.peek(key).and_then(next_field_expiry).is_none_or(|at| at >= now)
@@ -50,7 +67,7 @@ impl Db<'_> {
             }
             subkey::is_emptied(entry.read())
         });
-        self.announce_expired(key, expired, is_empty == Some(true));
+        self.announce_expired(key, expired, is_empty == Some(true), last);
     }
 
     /// Deletes up to `limit` expired subkeys of a key. Returns their number.
@@ -67,7 +84,7 @@ impl Db<'_> {
             subkey::is_emptied(entry.read())
         });
         let count = expired.len();
-        self.announce_expired(key, expired, is_empty == Some(true));
+        self.announce_expired(key, expired, is_empty == Some(true), LastExpiry::Announced);
         count
     }
 
@@ -85,7 +102,7 @@ impl Db<'_> {
         }
     }
 
-    fn announce_expired(&mut self, key: &[u8], expired: Vec<Vec<u8>>, is_empty: bool) {
+    fn announce_expired(&mut self, key: &[u8], mut expired: Vec<Vec<u8>>, is_empty: bool, last: LastExpiry) {
         if expired.is_empty() {
             return;
         }
@@ -99,7 +116,12 @@ impl Db<'_> {
         }
         expired_members.resize(events.vanished.len(), is_set);
         let (class, event) = if is_set { (Notify::SET, "sexpired") } else { (Notify::HASH, "hexpired") };
-        events.notify_subkeys(class, event, key, index, || expired);
+        if is_empty && last == LastExpiry::Omitted {
+            expired.pop();
+        }
+        if !expired.is_empty() {
+            events.notify_subkeys(class, event, key, index, || expired);
+        }
         events.note_expired_or_evicted(index, key);
         if is_empty {
             self.delete(key);

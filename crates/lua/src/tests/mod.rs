@@ -1,6 +1,6 @@
 //! The isolation of the scripts that share a Lua state.
 
-use super::{End, Engine, Kind, Random, Run, Slot, Step, Versions};
+use super::{End, Engine, Globals, Kind, Random, Run, Slot, Step, Versions};
 use crate::base::Texts;
 use crate::resp::Proto;
 
@@ -115,7 +115,7 @@ fn garbage_collection_is_a_checkpoint_again_after_a_finalizer_has_failed() {
 
 fn engine(kind: Kind) -> Engine {
     let versions = Versions { redis: "8.0.0", server: "0.1.0", server_name: "russet" };
-    Engine::new(kind, 64 << 20, versions, Random::default()).expect("a Lua state")
+    Engine::new(kind, 64 << 20, versions, Globals::Standard, Random::default()).expect("a Lua state")
 }
 
 fn eval(engine: &mut Engine, script: &str, args: &[&str]) -> String {

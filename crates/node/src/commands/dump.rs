@@ -22,7 +22,7 @@ use crate::state::{
 };
 use crate::storage::{EntryRef, Object, OwnedEntry, TOO_LARGE, Type, Value};
 use crate::types::hash::{HashRef, next_field_expiry};
-use crate::types::restore_template;
+use crate::types::import_template;
 use crate::types::sketch::has_sized_cells;
 
 use super::array::ARRAYS;
@@ -333,7 +333,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         CommandError::err("Bad data format")
     })?;
     if cx.argv[0] == TEMPLATE_RESTORE {
-        restore_template(&mut entry.edit());
+        import_template(&mut entry.edit(), cx.db.keyspace().hash_seed());
     }
     let arrives_blessed = entry.read().is_blessed();
     if arrives_blessed {

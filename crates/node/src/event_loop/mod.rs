@@ -43,7 +43,7 @@ use crate::state::metrics::Metrics;
 use crate::state::proxy::{Proxy, handlers};
 use crate::state::{
     Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Identity,
-    Pause, Propagation, Server, ShutdownRequest, Stats, permission,
+    Pause, Propagation, Scripting, Server, ShutdownRequest, Stats, permission,
 };
 use crate::tracking::Tracking;
 use crate::{commands, time_share};
@@ -113,6 +113,7 @@ impl Node {
         };
         let keyspace = Keyspace::new(databases as usize, hash_seed, order);
         let commands = CommandTable::new(commands::FAMILIES);
+        let scripting = Scripting::new(&config);
         let mut server = Server {
             proxy: Proxy::new(keyspace.ledger()),
             keyspace,
@@ -124,7 +125,8 @@ impl Node {
             cluster: None,
             sentinel: None,
             blocking: Blocking::default(),
-            scripting: Default::default(),
+            scripting,
+            compatibility: Default::default(),
             watches: Default::default(),
             propagation: Propagation::default(),
             replication: Replication::new(String::new()),

@@ -357,7 +357,7 @@ impl Cluster {
             let _ = write!(out, ",tls-port={tls_port}");
             if !node.human_name.is_empty() {
                 // A space would split the field.
-                let _ = write!(out, ",nodename={}", node.human_name.replace(' ', "_"));
+                let _ = write!(out, ",nodename={}", node.human_name.replace([' ', '\'', '\\'], "_"));
             }
             let _ = write!(out, ",shard-id={}", node.shard_id);
         }

@@ -8,6 +8,7 @@ use crate::resp::{CommandError, Output, Reply};
 use crate::spec::{CommandInfo, Flags, Group};
 use crate::state::client::wake::{end_wait, offload, prepare, wait, write_timeout};
 use crate::state::client::{Block, messages, output, tracking};
+use crate::state::cluster_compatibility::CompatibilityCheck;
 use crate::state::context::BigArg;
 use crate::state::metrics::{hotkeys, slot_stats};
 use crate::state::scripting::CallBefore;
@@ -80,6 +81,26 @@ fn instead_of_hiding(server: &Server, index: ClientIndex, id: CommandId, argv: &
     deletes.then_some(OnDue::Delete)
 }
 
+#[cold]
+fn check_compatibility(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], mode: Mode) {
+    let Some(client) = server.clients.get_at(index) else { return };
+    if mode == Mode::Client {
+        let is_eligible = server.cluster.is_none() && !client.flags.has(ClientFlags::PEER.or(ClientFlags::LOADER));
+        let percent = server.config.cluster_compatibility_sample_ratio as u64;
+        let is_sampled = is_eligible && server.rng.below(100) < percent;
+        server.compatibility = if is_sampled { CompatibilityCheck::sampled() } else { CompatibilityCheck::default() };
+    }
+    let info = server.commands.entry(id).info();
+    match mode {
+        Mode::Client | Mode::Transaction => {
+            server.compatibility.check_command(&mut server.stats, info, client.db, argv)
+        }
+        Mode::Script => server.compatibility.check_script_command(&mut server.stats, info, client.db, argv),
+        // The request was checked when it blocked.
+        Mode::Unblocked => {}
+    }
+}
+
 /// Runs one command for the client at `index`.
 pub(super) fn call(
     server: &mut Server,
@@ -89,6 +110,9 @@ pub(super) fn call(
     bigs: &[BigArg],
     mode: Mode,
 ) -> Called {
+    if server.config.cluster_compatibility_sample_ratio > 0 {
+        check_compatibility(server, index, id, argv, mode);
+    }
     let entry = server.commands.entry(id);
     let command = entry.command;
     let audited = if entry.is_audited { audit::begin_call(server, index, id, argv, mode.context()) } else { None };

@@ -244,7 +244,8 @@ fn for_each_message(flags: Notify, notification: &Notification, mut publish: imp
         list(&mut payload);
         publish(&channel, &payload);
     }
-    if flags.has(Notify::SUBKEYSPACEITEM) {
+    // A line feed separates the key from the subkey, so a key that contains one would be ambiguous.
+    if flags.has(Notify::SUBKEYSPACEITEM) && !key.contains(&b'\n') {
         for subkey in subkeys {
             let mut channel = format!("__subkeyspaceitem@{db}__:").into_bytes();
             channel.extend_from_slice(key);

@@ -42,6 +42,8 @@ const LEASE_TABLE_DIVISOR: usize = 4;
 
 /// During a search for evictable keys, the data may exceed their limit by `1 / SEARCH_EXCESS_DIVISOR`.
 const SEARCH_EXCESS_DIVISOR: usize = 8;
+/// As in Redis, the data may exceed their limit by `1 / BLESSED_EXCESS_DIVISOR` if only blessings prevent an eviction.
+const BLESSED_EXCESS_DIVISOR: usize = 4;
 
 /// A request is *huge* if it exceeds `1 / HUGE_REQUEST_DIVISOR` of the data's limit.
 const HUGE_REQUEST_DIVISOR: usize = 4;
@@ -292,6 +294,9 @@ impl EvictionRun {
                 if self.awaits_search(server) {
                     return Room::Coming;
                 }
+                if self.tolerates_blessed_excess(server) {
+                    return Room::Enough;
+                }
                 return result_without_victims(server, self.used.data, self.limit);
             }
             // Deliver the effects that the eviction has queued, as after a command.
@@ -316,6 +321,14 @@ impl EvictionRun {
         let is_searching = self.policy.is_some() && server.keyspace.is_searching_for_victim();
         let excess_bytes = self.used.data.saturating_sub(self.limit);
         is_searching && excess_bytes <= self.limit / SEARCH_EXCESS_DIVISOR
+    }
+
+    /// May writes continue although every key that the policy could evict is blessed?
+    fn tolerates_blessed_excess(&self, server: &Server) -> bool {
+        let Some(policy) = self.policy else { return false };
+        let excess_bytes = self.used.data.saturating_sub(self.limit);
+        let is_moderate = excess_bytes > 0 && excess_bytes <= self.limit / BLESSED_EXCESS_DIVISOR;
+        is_moderate && !server.memory.pressure.is_capped() && server.keyspace.has_blessed_candidates(policy)
     }
 
     /// Has this run freed as much as was added since the previous run stopped above the limit?

@@ -48,6 +48,9 @@ pub(super) fn run(
 ) -> Result<RunOutcome, CommandError> {
     let is_out_of_memory = memory::is_exhausted(server);
     may_begin(server, index, &request, is_out_of_memory)?;
+    if server.config.cluster_compatibility_sample_ratio > 0 {
+        server.compatibility.begin_script(&mut server.stats, request.flags);
+    }
     let kind = request.kind;
     // Mark the script as recently used only now, so that a refused script does not count as used.
     if let Some(sha) = &request.touched {
@@ -57,8 +60,13 @@ pub(super) fn run(
         return Err(CommandError::err("There is no Lua state to run the script"));
     };
     let Some(client) = server.clients.at(index) else { return Ok(RunOutcome::Done { failed: false }) };
-    let before =
-        ClientBefore { db: client.db, proto: client.proto, flags: client.flags, out: std::mem::take(&mut client.out) };
+    let before = ClientBefore {
+        db: client.db,
+        proto: client.proto,
+        flags: client.flags,
+        out: std::mem::take(&mut client.out),
+        fieldsets: client.fieldsets.take(),
+    };
     client.own_proto = Some(client.proto);
     client.flags = client.flags.or(ClientFlags::DENY_BLOCKING).or(ClientFlags::SCRIPT).without(
         // The script must receive the replies of its commands, regardless of the CLIENT REPLY mode.
@@ -253,6 +261,7 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
         .or(ClientFlags::REPLY_SKIP_NEXT);
     client.flags = client.flags.without(own).or(ClientFlags(before.flags.0 & own.0));
     client.out = before.out;
+    client.fieldsets = before.fieldsets;
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let failed = matches!(end, End::Failed { .. });
     if failed && let Some(mark) = reply_start {

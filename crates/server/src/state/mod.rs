@@ -10,6 +10,7 @@ mod candidates;
 mod capacity;
 mod certificates;
 pub mod client;
+pub(crate) mod cluster_compatibility;
 mod command;
 mod config_origin;
 pub mod config_rewrite;
@@ -74,7 +75,7 @@ use crate::acl::Acl;
 use crate::base::one_line::is_line_break;
 use crate::base::{Charge, CommitEpoch, Host, LinkId, MonoTime, Now, PropagationOffset, Rng};
 use crate::cluster::{Cluster, NodeFlags, NodeId};
-use crate::config::Config;
+use crate::config::{Config, SlotStats};
 use crate::keyspace::{DbIndex, Keyspace, OnDue, SizeHistograms};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
@@ -297,6 +298,7 @@ pub struct Server {
     pub sentinel: Option<Box<Sentinel>>,
     pub blocking: Blocking,
     pub scripting: scripting::Scripting,
+    pub compatibility: cluster_compatibility::CompatibilityCheck,
     pub watches: client::watch::Watches,
     pub propagation: Propagation,
     pub replication: Replication,
@@ -452,7 +454,9 @@ impl Server {
     pub fn with_size_histograms(&mut self, step: fn(&mut SizeHistograms, &Keyspace)) {
         let (flushes, known) = std::mem::take(&mut self.metrics.size_histograms);
         let mut histograms = if flushes == self.keyspace.flushes() { known } else { SizeHistograms::default() };
-        histograms.measures_memory = self.config.key_memory_histograms;
+        let measures_slot_memory =
+            self.cluster.is_some() && self.config.cluster_slot_stats_enabled.contains(SlotStats::MEM);
+        histograms.measures_memory = self.config.key_memory_histograms || measures_slot_memory;
         step(&mut histograms, &self.keyspace);
         self.metrics.size_histograms = (self.keyspace.flushes(), histograms);
     }

@@ -6,6 +6,7 @@
 //! listener.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::base::{CommitEpoch, PropagationOffset, Slot, Table};
 use crate::keyspace::DbIndex;
@@ -36,6 +37,14 @@ pub(crate) struct Unit {
     count: usize,
     /// The database that was selected before the unit's first command.
     selected: Option<DbIndex>,
+    /// The listeners that get any of the commands.
+    listeners: Listeners,
+}
+
+impl Unit {
+    fn new(start: usize, selected: Option<DbIndex>) -> Unit {
+        Unit { start, count: 0, selected, listeners: Listeners::All }
+    }
 }
 
 /// The commands buffered in the current turn.
@@ -136,6 +145,15 @@ fn insert_for_all(marks: &mut Vec<(usize, Listeners)>, start: usize, len: usize)
         marks.push((start + len, first));
     }
     marks.extend(after.into_iter().filter(|&(at, _)| at > start).map(|(at, listeners)| (at + len, listeners)));
+}
+
+/// Updates `marks` so that only `listeners` receive the bytes in `range`.
+#[cold]
+fn restrict(marks: &mut Vec<(usize, Listeners)>, range: Range<usize>, listeners: Listeners) {
+    let first = marks.partition_point(|&(at, _)| at < range.start);
+    let end = marks.partition_point(|&(at, _)| at <= range.end);
+    let following = marks[..end].last().map_or(Listeners::All, |&(_, last)| last);
+    marks.splice(first..end, [(range.start, listeners), (range.end, following)]);
 }
 
 impl Propagation {
@@ -283,6 +301,8 @@ impl Propagation {
 
     fn begin_command(&mut self, db: DbIndex) {
         if let Some(unit) = &mut self.unit {
+            let is_uniform = unit.count == 0 || unit.listeners == self.listeners;
+            unit.listeners = if is_uniform { self.listeners } else { Listeners::All };
             unit.count += 1;
             if unit.count == 2 {
                 // When a unit gets its second command, it is wrapped in MULTI/EXEC. The SELECT is placed inside the
@@ -351,14 +371,18 @@ impl Propagation {
     /// Opens a unit: the commands until `end_unit` must be applied atomically.
     #[inline]
     pub(crate) fn begin_unit(&mut self) {
-        self.unit = Some(Unit { start: self.bytes.len(), count: 0, selected: self.selected });
+        self.unit = Some(Unit::new(self.bytes.len(), self.selected));
     }
 
     /// Closes the unit.
     #[inline]
     pub fn end_unit(&mut self) {
-        if let Some(Unit { count: 2.., .. }) = self.unit.take() {
-            self.mark(Listeners::All);
+        if let Some(Unit { count: 2.., start, listeners, .. }) = self.unit.take() {
+            if listeners != Listeners::All {
+                // The other listener would get an empty transaction.
+                restrict(&mut self.marks, start..start + MULTI.len(), listeners);
+            }
+            self.mark(listeners);
             self.bytes.extend_from_slice(EXEC);
         }
     }
@@ -418,7 +442,7 @@ impl Propagation {
     pub(crate) fn gathered(&mut self) -> Run<'_> {
         if self.unit.is_some() {
             self.end_unit();
-            self.unit = Some(Unit { start: 0, count: 0, selected: self.selected });
+            self.unit = Some(Unit::new(0, self.selected));
         }
         self.offset += self.bytes.len() as u64;
         Run { bytes: &mut self.bytes, marks: &self.marks }

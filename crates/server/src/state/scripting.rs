@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::{CommitEpoch, Now, PropagationOffset, Slot};
+use crate::config::Config;
 use crate::keyspace::{DbIndex, LAZYFREE_EFFORT_MIN};
 use crate::resp::output::Mark;
 use crate::resp::{Output, Proto};
 use crate::scripting::{
-    Engine, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, ScriptUser, Sha, Step, Versions, Words,
+    Engine, Globals, Kind, Libraries, Random, Run, ScriptCache, ScriptFlags, ScriptUser, Sha, Step, Versions, Words,
 };
+use crate::state::client::Fieldsets;
 
 use super::client::{ClientFlags, ClientId, QueuedCommand};
 use super::propagation::Unit;
@@ -56,6 +58,8 @@ pub(crate) struct ClientBefore {
     pub(crate) proto: Proto,
     pub(crate) flags: ClientFlags,
     pub(crate) out: Output,
+    /// A script has fieldsets of its own, which end with it.
+    pub(crate) fieldsets: Option<Box<Fieldsets>>,
 }
 
 /// State that is saved when a command starts, and is needed to complete the command after its script has finished.
@@ -116,6 +120,8 @@ pub struct Running {
 /// The scripts, the libraries and their Lua states.
 #[derive(Default)]
 pub struct Scripting {
+    /// The globals of new Lua states.
+    pub(crate) globals: Globals,
     /// The scripts of EVAL and SCRIPT LOAD.
     pub scripts: ScriptCache,
     /// The libraries of FUNCTION LOAD.
@@ -250,10 +256,16 @@ impl Server {
 }
 
 impl Scripting {
+    /// No scripts or libraries, and no Lua state yet.
+    pub fn new(config: &Config) -> Scripting {
+        let globals = if config.lua_enable_deprecated_api { Globals::WithDeprecated } else { Globals::Standard };
+        Scripting { globals, ..Scripting::default() }
+    }
+
     fn new_engine(&self, kind: Kind, process_limit: usize) -> Option<Box<Engine>> {
         let memory_max = if process_limit == 0 { MEMORY_MAX } else { MEMORY_MAX.min(process_limit / 2) };
         let versions = Versions { redis: REDIS_VERSION, server: env!("CARGO_PKG_VERSION"), server_name: "russet" };
-        Engine::new(kind, memory_max, versions, self.random.clone()).map(Box::new)
+        Engine::new(kind, memory_max, versions, self.globals, self.random.clone()).map(Box::new)
     }
 
     /// The Lua state of this kind, created on first use. None if there is no memory for it.

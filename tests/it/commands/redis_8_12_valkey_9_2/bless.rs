@@ -152,3 +152,30 @@ fn an_application_cannot_change_blessings() {
          [0 []]",
     );
 }
+
+#[test]
+fn writes_continue_while_blessed_keys_exceed_maxmemory_by_at_most_a_quarter() {
+    for (policy, is_tolerated) in [("allkeys-lru", true), ("volatile-lru", false), ("noeviction", false)] {
+        let mut node = TestNode::new(&[("maxmemory-policy", policy)]);
+        for key in 0..200 {
+            node.ask(&format!("SETRANGE {key} 50000 v"));
+            node.ask(&format!("BLESS SET {key} NO-EVICT"));
+        }
+        let data_bytes = node.node.server.memory_usage().data;
+        node.ask(&format!("CONFIG SET maxmemory {}", data_bytes * 85 / 100));
+        assert_eq!(node.ask("SET new v") == "OK", is_tolerated, "{policy}");
+        node.ask(&format!("CONFIG SET maxmemory {}", data_bytes * 75 / 100));
+        assert!(node.ask("SET new v").starts_with("(error) OOM"), "{policy}");
+    }
+}
+
+#[test]
+fn bless_scan_lists_hundreds_of_keys_at_once_and_deletes_none() {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
+    node.ask("DEBUG SET-ACTIVE-EXPIRE 0");
+    node.ask("EVAL \"for n = 1, 500 do redis.call('SET', n, n) redis.call('BLESS', 'SET', n, 'NO-EVICT') end\" 0");
+    node.ask("PEXPIRE 1 1");
+    node.advance_ms(10);
+    assert_eq!(node.ask("BLESS SCAN 0 NO-EVICT").split(' ').count(), 1 + 499);
+    run(&mut node, "> DBSIZE\n(int) 500\n> BLESS SCAN 0 NO-EVICT COUNT 0\n(error) ERR value is out of range...");
+}

@@ -1,12 +1,15 @@
 //! What Redis 8.12 and Valkey 9.2 added. The packaged references lack it, so most transcripts run in-process only.
 
 mod bless;
+mod directives;
+mod events;
 mod files;
 mod introspection;
 mod members;
 mod others;
 mod replay;
 mod roles;
+mod templates;
 
 pub use files::{VALUES, file_with_commands, zstd_file};
 

@@ -384,3 +384,79 @@ fn hpersist_neither_revives_nor_propagates_an_expired_field() {
     );
     assert_eq!(node.commands_of("appendonlydir/appendonly.aof.1.incr.aof")[3..], ["HPERSIST h FIELDS 1 live"]);
 }
+
+#[test]
+fn trimming_acknowledged_entries_continues_past_pending_ones() {
+    for trim in ["XTRIM s MAXLEN 4 ACKED", "XADD s ACKED MAXLEN 5 9-0 f v"] {
+        let mut node = TestNode::new(&[("stream-node-max-entries", "2")]);
+        for id in 1..=8 {
+            node.ask(&format!("XADD s {id}-0 f v"));
+        }
+        for request in ["XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "XACK s g 1 4 6 7 8", trim] {
+            node.ask(request);
+        }
+        assert_eq!(node.ask("XRANGE s - 8"), "[[2-0 [f v]] [3-0 [f v]] [5-0 [f v]] [8-0 [f v]]]", "{trim}");
+    }
+}
+
+#[test]
+fn a_sorted_set_that_is_large_for_a_long_member_is_loaded_with_its_negative_zeros() {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes"), ("zset-max-listpack-entries", "0")]);
+    node.ask(&format!("ZADD z -1 {} -0 zero", "x".repeat(100)));
+    let score = node.ask("ZSCORE z zero");
+    node.ask("CONFIG SET zset-max-listpack-entries 128");
+    node.ask("DEBUG RELOAD");
+    assert_eq!(node.ask("ZSCORE z zero"), score);
+    assert_eq!(score, "-0");
+}
+
+#[test]
+fn a_client_sees_the_shared_values_of_its_own_replies() {
+    let mut node = TestNode::new(&[]);
+    for request in ["SETRANGE big 199999 v", "MULTI", "GET big", "CLIENT INFO", "CLIENT LIST"] {
+        node.ask(request);
+    }
+    assert_eq!(node.ask("EXEC").matches("omem-shared=200000 omem-unshared=0").count(), 2);
+}
+
+#[test]
+fn scans_print_the_shortest_score_and_delete_expired_keys_of_any_type() {
+    check(
+        &[("enable-debug-command", "yes"), ("zset-max-listpack-entries", "0")],
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > ZADD z 3.3 m
+        (int) 1
+        > ZSCAN z 0
+        [0 [m 3.3]]
+        > PEXPIRE z 1
+        (int) 1
+        ~ 10
+        > SCAN 0 TYPE string
+        [0 []]
+        > DBSIZE
+        (int) 0
+        ",
+    );
+}
+
+#[test]
+fn a_pattern_of_sort_reads_no_expired_field() {
+    check(
+        &[("enable-debug-command", "yes")],
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > RPUSH ids 1
+        (int) 1
+        > HSETEX user:1 PX 5 FIELDS 1 name Ann
+        (int) 1
+        ~ 10
+        > SORT ids GET user:*->name
+        [(nil)]
+        > EXISTS user:1
+        (int) 0
+        ",
+    );
+}

@@ -290,9 +290,7 @@ fn directives_of_unsupported_features_are_skipped_at_startup() {
         assert_eq!(left_out, [directive.name()]);
         assert_eq!(loaded.config, Config { port: 7, ..Config::default() }, "{}", directive.name());
     }
-    assert!(
-        load_conf("cluster-compatibility-sample-ratio 0\nio-threads 4").is_ok_and(|loaded| loaded.left_out.is_empty())
-    );
+    assert!(load_conf("rdma-port 0\nio-threads 4").is_ok_and(|loaded| loaded.left_out.is_empty()));
 }
 
 #[test]

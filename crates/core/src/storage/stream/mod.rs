@@ -260,7 +260,10 @@ impl Stream {
                 continue;
             }
             self.trim_node(first, trim, &mut trimmed);
-            if !goes_whole {
+            // Unacknowledged entries stay, so later nodes may have to make up for them.
+            let may_fall_short =
+                trim.references == References::Acknowledged && matches!(trim.threshold, Threshold::MaxLen(_));
+            if !goes_whole && !may_fall_short {
                 break;
             }
         }

@@ -14,7 +14,8 @@ use crate::types::hash::{self, FieldTtl};
 use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{
-    Limits, TemplateRange, array, compress_list, entry_with_template, module, path_hash, stream, string, subkey, zset,
+    Limits, TemplateRange, adopt_sticky_template, array, compress_list, entry_with_template, module, path_hash, stream,
+    string, subkey, zset,
 };
 
 use super::reader::LONG_BYTES;
@@ -77,6 +78,11 @@ impl BuildLimits {
     /// Sets the process's memory limit. Zero means that it is unknown.
     pub fn with_process_limit(self, bytes: usize) -> BuildLimits {
         BuildLimits { process_limit: bytes, ..self }
+    }
+
+    /// The keyspace's hash seed.
+    pub(super) fn seed(&self) -> HashSeed {
+        self.seed
     }
 
     fn is_huge(&self, dict: &Dict) -> bool {
@@ -306,6 +312,7 @@ impl<'l> Building<'l> {
 
     /// Completes the collection and returns its entry.
     pub fn finish(mut self) -> OwnedEntry {
+        adopt_sticky_template(&mut self.entry.edit(), self.limits.seed);
         for templates in [self.limits.load_templates, self.limits.write_templates] {
             templates.convert(&mut self.entry.edit(), self.limits.seed);
         }
@@ -325,13 +332,15 @@ impl<'l> Building<'l> {
 pub(super) struct BuildingZset<'l> {
     building: Building<'l>,
     run: Option<ZsetBuilder>,
+    /// The members that were packed with a score of -0. Only a large sorted set keeps that sign.
+    negative_zeros: Vec<Box<[u8]>>,
 }
 
 impl<'l> BuildingZset<'l> {
     /// A sorted set that will have `count` members.
     pub(super) fn new(limits: &'l BuildLimits, head: Head<'_>, count: usize) -> BuildingZset<'l> {
         let run = (count > limits.zset.entries).then(|| ZsetBuilder::new(limits.seed));
-        BuildingZset { building: Building::new(limits, head, Type::Zset, count, b""), run }
+        BuildingZset { building: Building::new(limits, head, Type::Zset, count, b""), run, negative_zeros: Vec::new() }
     }
 
     /// Adds a member. A duplicate may be reported by a later call, or by `finish`.
@@ -340,11 +349,20 @@ impl<'l> BuildingZset<'l> {
             return Ok(());
         }
         self.end_run()?;
+        if score == 0.0 && score.is_sign_negative() && self.building.entry.read().encoding() == Encoding::Packed {
+            self.negative_zeros.push(member.into());
+        }
         self.building.scored(member, score)
     }
 
     pub(super) fn finish(mut self) -> Result<OwnedEntry, Duplicate> {
         self.end_run()?;
+        if self.building.entry.read().encoding() == Encoding::Tree {
+            for member in &self.negative_zeros {
+                zset::remove(&mut self.building.entry.edit(), member);
+                self.building.scored(member, -0.0)?;
+            }
+        }
         Ok(self.building.finish())
     }
 

@@ -11,7 +11,7 @@ use crate::storage::{
     Array, BitmapLoader, INDEX_MAX, Item, OwnedEntry, TEXT_BYTES_MAX, Type, intset, with_large_entry,
 };
 use crate::types::hash::EXPIRE_AT_MAX;
-use crate::types::restore_template;
+use crate::types::import_template;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::{LONG_BYTES, Reader};
@@ -308,7 +308,7 @@ impl Decoder {
     fn hash_with_template(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {
         let mut entry = self.hash_of_pairs(reader, head)?;
         if let Some(entry) = &mut entry {
-            restore_template(&mut entry.edit());
+            import_template(&mut entry.edit(), self.limits.seed());
         }
         Ok(entry)
     }

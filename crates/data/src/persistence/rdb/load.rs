@@ -588,7 +588,7 @@ impl<'a> RdbLoader<'a> {
                 log::notice(&format!("RDB age {} seconds", age.max(0)));
             }
             TEMPLATE_HINT_FIELD => {
-                expect_templates(&text);
+                expect_templates(&text, self.options.limits.seed());
                 return;
             }
             b"used-mem" => {

@@ -5,7 +5,7 @@ use super::cluster_of;
 use crate::base::{SLOTS, Slot};
 use crate::cluster::SlotSet;
 use crate::commands::elements::scan_cursor;
-use crate::commands::generic::scan::{Walk, expire_separately};
+use crate::commands::generic::scan::{Walk, expire_separately, keeps_expired_keys};
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
@@ -161,11 +161,14 @@ fn advance(cx: &mut ServerContext<'_>, walk: &mut Walk<'_>, slot: Slot, offset: 
     cursor
 }
 
-fn finish(cx: &mut ServerContext<'_>, walk: Walk<'_>, next: &str) -> CommandResult {
+fn finish(cx: &mut ServerContext<'_>, mut walk: Walk<'_>, next: &str) -> CommandResult {
     let db = cx.db_index();
     cx.reply.array(2);
     cx.reply.bulk(next.as_bytes());
     expire_separately(&mut cx.server.propagation, cx.deny_blocking);
+    if keeps_expired_keys(&cx.server.config, cx.deny_blocking) {
+        walk.keep_expired_keys();
+    }
     walk.finish(&mut cx.server.keyspace.db(db), &mut cx.reply);
     Ok(Outcome::Done)
 }

@@ -191,10 +191,10 @@ fn trimslots(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("missing ranges argument"));
     }
     let ranges = context::integer(cx.argv[2])?;
-    let slots = parse_slot_ranges(&cx.argv[1..], "trimslots")?;
-    if usize::try_from(ranges).ok() != Some((cx.argv.len() - 3) / 2) {
+    if usize::try_from(ranges).ok().and_then(|count| count.checked_mul(2)) != Some(cx.argv.len() - 3) {
         return Err(CommandError::err("invalid number of ranges"));
     }
+    let slots = parse_slot_ranges(&cx.argv[1..], "trimslots")?;
     // A Redis 8 master sends this command to its replicas to delete migrated keys.
     let is_told = cx.client().flags.has(ClientFlags::MASTER) || cx.server.persistence.loading.is_some();
     let nodes = cluster_of(cx)?.nodes();

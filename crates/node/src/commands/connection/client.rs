@@ -4,7 +4,7 @@ use crate::base::CommitEpoch;
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::spec::*;
-use crate::state::client::describe::describe;
+use crate::state::client::describe::describe_with_output;
 use crate::state::client::wake;
 use crate::state::{
     ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, PauseCause, ServerContext, context,
@@ -202,7 +202,8 @@ const CLIENT_INFO: Command = Command {
 };
 fn client_info(cx: &mut ServerContext<'_>) -> CommandResult {
     record_request_size(cx);
-    let line = cx.server.clients.get(cx.client).map(|client| describe(cx.server, client));
+    let line =
+        cx.server.clients.get(cx.client).map(|client| describe_with_output(cx.server, client, cx.reply.unsent()));
     cx.client().request_bytes = (0, 0);
     cx.reply.verbatim(b"txt", format!("{}\n", line.unwrap_or_default()).as_bytes());
     Ok(Outcome::Done)
@@ -321,7 +322,8 @@ fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut text = String::new();
     for client in cx.server.clients.iter() {
         if !client.is_gone() && filter.matches(cx.server, client, cx.client) {
-            text.push_str(&describe(cx.server, client));
+            let out = if client.id == cx.client { cx.reply.unsent() } else { &client.out };
+            text.push_str(&describe_with_output(cx.server, client, out));
             text.push('\n');
         }
     }

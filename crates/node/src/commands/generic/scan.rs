@@ -3,6 +3,7 @@
 use crate::base::UnixMillis;
 use crate::base::glob::{self, Case};
 use crate::commands::elements::scan_cursor;
+use crate::config::Config;
 use crate::keyspace::{Db, DbIndex, KeyFilter};
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
@@ -15,6 +16,8 @@ use crate::state::{
 const BUCKETS_PER_KEY: i64 = 10;
 /// The number of keys that RANDOMKEY samples for a user who may see only some, before it searches the whole database.
 const SAMPLES_MAX: usize = 1000;
+/// The number of keys that BLESS SCAN visits without COUNT.
+const BLESSED_COUNT_DEFAULT: i64 = 1024;
 
 pub(super) const KEYS: Command = Command {
     info: CommandInfo {
@@ -114,17 +117,24 @@ fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
     if let Some(filter) = cx.key_filter() {
         return random_filtered_key(cx, filter);
     }
-    match cx.db.random_key() {
+    match random_key(cx) {
         Some(key) => cx.reply.bulk(&key),
         None => cx.reply.null(),
     }
     Ok(Outcome::Done)
 }
 
+fn random_key(cx: &mut DataContext<'_>) -> Option<Vec<u8>> {
+    if keeps_expired_keys(cx.config, cx.deny_blocking) {
+        return cx.db.without_lazy_expiry(|db| db.random_key());
+    }
+    cx.db.random_key()
+}
+
 /// RANDOMKEY among the keys that pass the filter.
 fn random_filtered_key(cx: &mut DataContext<'_>, filter: KeyFilter) -> CommandResult {
     for _ in 0..cx.db.len().min(SAMPLES_MAX) {
-        let Some(key) = cx.db.random_key() else { break };
+        let Some(key) = random_key(cx) else { break };
         if filter.admits(&key) {
             cx.reply.bulk(&key);
             return Ok(Outcome::Done);
@@ -189,6 +199,9 @@ pub(super) fn reply_page<'a>(
     cx.reply.array(2);
     cx.reply.bulk_int(next_cursor as i64);
     expire_separately(cx.propagation, cx.deny_blocking);
+    if walk.is_blessed_only || keeps_expired_keys(cx.config, cx.deny_blocking) {
+        walk.keep_expired_keys();
+    }
     walk.finish(&mut cx.db, &mut cx.reply);
     Ok(Outcome::Done)
 }
@@ -200,6 +213,12 @@ pub(in crate::commands) fn expire_separately(propagation: &mut Propagation, is_n
     if !is_nested {
         propagation.end_unit();
     }
+}
+
+/// Whether a command must not delete the arbitrary expired keys that it finds, because the deletions would become part
+/// of a transaction that spans slots.
+pub(in crate::commands) fn keeps_expired_keys(config: &Config, is_nested: bool) -> bool {
+    is_nested && !config.lazyexpire_nested_arbitrary_keys
 }
 
 /// The options and results of one SCAN or CLUSTERSCAN call.
@@ -256,10 +275,22 @@ impl<'a> Walk<'a> {
         Ok(walk)
     }
 
-    /// Parses the options of BLESS SCAN. Blessed keys are usually rare, so more keys are visited.
-    pub(crate) fn parse_blessed(args: Args<'a>) -> Result<Walk<'a>, CommandError> {
-        let walk = Walk::parse(args)?;
-        Ok(Walk { is_blessed_only: true, wanted: walk.wanted.saturating_mul(10), ..walk })
+    /// Parses the options of BLESS SCAN. Blessed keys are usually rare, so ten keys are visited for each of COUNT.
+    pub(crate) fn parse_blessed(mut args: Args<'a>) -> Result<Walk<'a>, CommandError> {
+        let mut walk = Walk { is_blessed_only: true, wanted: BLESSED_COUNT_DEFAULT, ..Walk::default() };
+        while args.left() > 0 {
+            if args.take_word("UNFILTERED") {
+                walk.refuses_filter = true;
+            } else if args.left() > 1 && args.take_word("COUNT") {
+                walk.wanted = args.integer()?.saturating_mul(10);
+            } else {
+                return Err(CommandError::Syntax);
+            }
+            if walk.wanted < 1 {
+                return Err(CommandError::err(format!("value is out of range, value must between 1 and {}", i64::MAX)));
+            }
+        }
+        Ok(walk)
     }
 
     /// Parses the next option with its value. False if it is not a scan option.
@@ -301,15 +332,14 @@ impl<'a> Walk<'a> {
         self.buckets += 1;
         db.scan(cursor, |entry| {
             self.looked_at += 1;
-            let is_wanted = self.pattern.is_none_or(|pattern| glob::is_match(pattern, entry.key(), Case::Sensitive))
-                && self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.value_type().name().as_bytes()));
+            let is_wanted = self.pattern.is_none_or(|pattern| glob::is_match(pattern, entry.key(), Case::Sensitive));
             if !is_wanted || self.is_blessed_only && !entry.is_blessed() {
                 return;
             }
             let key = entry.key();
             if entry.expire_at().is_some_and(|at| now.0 > at) {
                 self.due.push(key.to_vec());
-            } else {
+            } else if self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.value_type().name().as_bytes())) {
                 self.found.extend_from_slice(key);
                 self.found_lens.push(key.len());
             }
@@ -323,6 +353,11 @@ impl<'a> Walk<'a> {
         self.found_lens.retain(|&len| {
             rest.split_off(..len).filter(|key| is_wanted(key)).map(|key| self.found.extend(key)).is_some()
         });
+    }
+
+    /// Makes `finish` leave the expired keys that were found.
+    pub(crate) fn keep_expired_keys(&mut self) {
+        self.due.clear();
     }
 
     /// Replies with the keys.

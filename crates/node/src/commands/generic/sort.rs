@@ -93,19 +93,10 @@ fn cross_slot_error(option: &str) -> CommandError {
     ))
 }
 
-/// The slot of all keys that a pattern can form; `None` if they may lie in several. The text substituted for `*` may
-/// contain braces, so only a hash tag before it counts.
-fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
-    let Some(star) = memchr::memchr(b'*', pattern) else { return Some(Slot::of_key(pattern)) };
-    let open = memchr::memchr(b'{', &pattern[..star])?;
-    let close = memchr::memchr(b'}', &pattern[open..star])?;
-    (close > 1).then(|| Slot::of_key(pattern))
-}
-
 impl<'a> Options<'a> {
     /// In a cluster, rejects patterns whose keys may be in another slot than the sorted key.
     fn check_slots(&self, key: &[u8]) -> Result<(), CommandError> {
-        let stays = |pattern: &[u8]| slot_of_pattern(pattern) == Some(Slot::of_key(key));
+        let stays = |pattern: &[u8]| Slot::of_sort_pattern(pattern) == Some(Slot::of_key(key));
         if self.by.is_some_and(|pattern| pattern.contains(&b'*') && !stays(pattern)) {
             return Err(cross_slot_error("BY"));
         }
@@ -183,11 +174,17 @@ fn lookup_by_pattern(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -
         _ => (pattern, None),
     };
     let key = [&name[..star], element, &name[star + 1..]].concat();
+    let clock = cx.db.field_clock();
     let entry = cx.db.lookup_read(&key)?;
     match field {
         None if entry.value_type() == Type::String => Some(string::bytes(entry).into_owned()),
-        Some(field) => {
-            HashRef::of(entry)?.get(field).map(|field| field.value.as_bytes(&mut itoa::Buffer::new()).to_vec())
+        Some(name) => {
+            let field = HashRef::of(entry)?.get(name)?;
+            if field.expire_at.is_some_and(|at| at < clock.0) {
+                cx.db.expire_looked_up_fields(&key, [name]);
+                return None;
+            }
+            Some(field.value.as_bytes(&mut itoa::Buffer::new()).to_vec())
         }
         None => None,
     }

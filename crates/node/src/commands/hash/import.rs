@@ -135,7 +135,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     let pairs = fieldset.pairs(values);
     hash::with_value(pairs.clone(), limits, seed, |value| db.set_value(key, Type::Hash, value, KeepTtl::Clear));
     if templates.is_enabled() {
-        // With a long value, the hash has no template yet.
+        // The directives also convert hashes with more fields, up to `hash-max-listpack-entries`.
         db.change_hash(key, |entry| templates.convert(entry, seed));
     }
     db.modified(key);

@@ -219,7 +219,8 @@ fn hmset(cx: &mut DataContext<'_>) -> CommandResult {
     cx.db.prefetch_elements(cx.argv[1], &cx.argv[2..], 2);
     set_pairs(cx, "hmset")?;
     if cx.argv[0] == TEMPLATE_HMSET {
-        cx.db.change_hash(cx.argv[1], restore_template);
+        let seed = cx.db.keyspace().hash_seed();
+        cx.db.change_hash(cx.argv[1], |entry| restore_template(entry, seed));
     }
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -241,7 +242,7 @@ fn set_one(cx: &mut DataContext<'_>, value: &[u8], event: &'static str) -> Resul
 fn hsetnx(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let name = cx.argv[2];
-    cx.db.expire_fields(key, [name]);
+    cx.db.expire_looked_up_fields(key, [name]);
     let is_there = lookup_before_write(&mut cx.db, key)?.is_some_and(|hash| hash.get(name).is_some());
     if !is_there {
         set_one(cx, cx.argv[3], "hset")?;
@@ -289,7 +290,7 @@ fn hincrby(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
     let name = cx.argv[2];
     let increment = context::integer(cx.argv[3])?;
-    cx.db.expire_fields(key, [name]);
+    cx.db.expire_looked_up_fields(key, [name]);
     let old = match lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name)).map(|field| field.value) {
         None => 0,
         Some(Element::Int(number)) => number,
@@ -308,7 +309,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     if !increment.is_finite() {
         return Err(CommandError::err("value is NaN or Infinity"));
     }
-    cx.db.expire_fields(key, [name]);
+    cx.db.expire_looked_up_fields(key, [name]);
     let field = lookup_before_write(&mut cx.db, key)?.and_then(|hash| hash.get(name));
     let expire_at = field.and_then(|field| field.expire_at);
     let old = match field.map(|field| field.value) {

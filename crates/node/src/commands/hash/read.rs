@@ -227,7 +227,7 @@ fn with_field<R>(
     let clock = cx.db.field_clock();
     let found = lookup(&mut cx.db, key)?.and_then(|hash| hash.get(name));
     if found.is_some_and(|field| is_expired(&field, clock)) {
-        cx.db.expire_fields(key, [name]);
+        cx.db.expire_looked_up_fields(key, [name]);
         return Ok(show(&mut cx.reply, None));
     }
     Ok(show(&mut cx.reply, found.map(|field| field.value)))
@@ -286,7 +286,7 @@ pub(super) fn reply_values(
     }
     drop(fields);
     if any_expired {
-        cx.db.expire_fields(key, names.iter().copied());
+        cx.db.expire_looked_up_fields(key, names.iter().copied());
     }
     Ok(())
 }

@@ -157,7 +157,7 @@ const BACKUP_START: Command = Command {
     handler: Handler::Server(backup_start),
 };
 fn backup_start(cx: &mut ServerContext<'_>) -> CommandResult {
-    backup::start(cx.server)?;
+    backup::start(cx.server, cx.deny_blocking)?;
     cx.reply.ok();
     Ok(Outcome::Done)
 }

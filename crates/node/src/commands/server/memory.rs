@@ -6,9 +6,9 @@ use crate::keyspace::{Db, DbIndex};
 use crate::resp::{CommandError, Reply};
 use crate::spec::*;
 use crate::state::context::Args;
-use crate::state::metrics::info::{MemoryUse, excess, human, ratio};
+use crate::state::metrics::info::{MemoryUse, ReplyReferences, excess, human, ratio};
 use crate::state::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
-use crate::storage::{EntryRef, Value, alloc};
+use crate::storage::{EntryRef, Value, alloc, template};
 
 use crate::commands::help;
 
@@ -235,11 +235,15 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     int(reply, "replication.backlog", server.mem_replication_backlog() as i64);
     int(reply, "clients.slaves", server.mem_clients_slaves() as i64);
     int(reply, "clients.normal", memory.clients_normal as i64);
+    let references = ReplyReferences::of(server);
+    int(reply, "clients.normal.shared", references.shared_bytes as i64);
+    int(reply, "clients.normal.unshared", references.unshared_bytes as i64);
     int(reply, "cluster.links", 0);
     int(reply, "aof.buffer", 0);
     let scripts = server.scripting.memory();
     int(reply, "lua.caches", scripts.eval as i64);
     int(reply, "functions.caches", scripts.functions as i64);
+    int(reply, "hash.templates", template::totals().1 as i64);
     let mut databases = 0;
     let mut table_bytes = 0;
     for index in 0..server.keyspace.databases() {

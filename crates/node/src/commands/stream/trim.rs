@@ -182,8 +182,8 @@ impl TrimOptions {
         }
     }
 
-    /// Does the result depend on how the entries are divided into nodes? As in Redis, MAXLEN with ACKED stops after
-    /// the node in which it could have reached its length.
+    /// Does the result depend on how the entries are divided into nodes? On a replica of Redis 8.10 or Russet 0.9, MAXLEN
+    /// with ACKED stops after the node in which it could have reached its length.
     fn depends_on_nodes(&self) -> bool {
         let Some(strategy) = self.strategy else { return false };
         let is_by_length = matches!(strategy.threshold, Threshold::MaxLen(_));

@@ -586,9 +586,8 @@ fn zscan(cx: &mut DataContext<'_>) -> CommandResult {
         }
     };
     let next = match zset {
-        // Redis prints the scores of large sorted sets with 17 digits here, and only here.
         ZsetRef::Tree(zset) => {
-            zset.scan(cursor, options.count, |score, member| visit(member, number::format_17g(score)))
+            zset.scan(cursor, options.count, |score, member| visit(member, number::format_f64(score)))
         }
         ZsetRef::Packed(_) => {
             let mut digits = itoa::Buffer::new();

@@ -49,11 +49,11 @@ impl<'a> Failure<'a> {
     }
 }
 
-/// BACKUP START.
+/// BACKUP START. In a transaction, the backup begins later, so that its base holds the whole transaction.
 ///
 /// # Errors
 /// If the backup cannot begin.
-pub fn start(server: &mut Server) -> Result<(), CommandError> {
+pub fn start(server: &mut Server, in_transaction: bool) -> Result<(), CommandError> {
     let state = server.persistence.backup.state;
     if state.is_in_progress() {
         return Err(CommandError::err("A backup is already in progress, ABORT it first"));
@@ -75,7 +75,9 @@ pub fn start(server: &mut Server) -> Result<(), CommandError> {
     // previous backup is not attributed to this one.
     let pin = server.persistence.backup.pin;
     server.persistence.backup = Backup { state: BackupState::Pending, dir, pin, ..Backup::default() };
-    begin_pending(server);
+    if !in_transaction {
+        begin_pending(server);
+    }
     match server.persistence.backup.state {
         BackupState::Failed => Err(CommandError::err("Can't start the AOF rewrite for the backup")),
         _ => Ok(()),

@@ -1,6 +1,6 @@
 //! Formats the one-line description of a client for CLIENT LIST and the log.
 
-use crate::resp::Proto;
+use crate::resp::{Output, Proto};
 
 use crate::state::{Client, ClientFlags, Server};
 
@@ -25,6 +25,11 @@ pub fn flag_letters(client: &Client) -> String {
 
 /// The CLIENT LIST line for a client, without a line terminator.
 pub fn describe(server: &Server, client: &Client) -> String {
+    describe_with_output(server, client, &client.out)
+}
+
+/// Like `describe`, for the client of the running command, whose output is not in `Client::out` meanwhile.
+pub fn describe_with_output(server: &Server, client: &Client, out: &Output) -> String {
     let now = server.now.mono;
     let seconds = |since| now.since(since) / 1_000_000;
     let (channels, patterns, shard_channels) = client
@@ -36,12 +41,12 @@ pub fn describe(server: &Server, client: &Client) -> String {
     if client.flags.has(ClientFlags::IMPORT_SOURCE) {
         letters = letters.replace('N', "") + "I";
     }
-    let list_bytes = client.out.limited_bytes();
-    let buffer = client.out.len() - list_bytes;
-    let list_bytes = client.out.unwritten_bytes_min().saturating_add((list_bytes + client.detached_bytes()) as u64);
-    let list = if list_bytes > 0 { client.out.piece_count() + 1 } else { 0 };
-    let shared = client.out.shared_bytes();
-    let unshared = shared.saturating_sub(client.out.borrowed_bytes());
+    let list_bytes = out.limited_bytes();
+    let buffer = out.len() - list_bytes;
+    let list_bytes = out.unwritten_bytes_min().saturating_add((list_bytes + client.detached_bytes()) as u64);
+    let list = if list_bytes > 0 { out.piece_count() + 1 } else { 0 };
+    let shared = out.shared_bytes();
+    let unshared = shared.saturating_sub(out.borrowed_bytes());
     let queued =
         client.flags.has(ClientFlags::MULTI).then(|| client.multi.as_ref().map_or(0, |multi| multi.queue.len()));
     let command = client.last_command.map_or("NULL", |id| server.commands.entry(id).full_name.as_str());

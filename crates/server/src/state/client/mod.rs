@@ -37,7 +37,7 @@ pub use address::ip_of;
 use blocking::Blocked;
 pub use blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
 pub use fieldset::Fieldset;
-use fieldset::Fieldsets;
+pub(crate) use fieldset::Fieldsets;
 pub use input::Partial;
 pub use queued::{Queued, QueuedRead};
 use rare::RareState;

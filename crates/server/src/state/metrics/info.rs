@@ -301,6 +301,25 @@ fn write_clients(server: &Server, out: &mut String) {
     }
 }
 
+/// The unsent bytes of all replies that refer to a string instead of copying it.
+pub struct ReplyReferences {
+    pub shared_bytes: usize,
+    /// The part whose string has no other owner.
+    pub unshared_bytes: usize,
+}
+
+impl ReplyReferences {
+    pub fn of(server: &Server) -> ReplyReferences {
+        let mut total = ReplyReferences { shared_bytes: 0, unshared_bytes: 0 };
+        for client in server.clients.iter() {
+            let shared_bytes = client.out.shared_bytes();
+            total.shared_bytes += shared_bytes;
+            total.unshared_bytes += shared_bytes.saturating_sub(client.out.borrowed_bytes());
+        }
+        total
+    }
+}
+
 /// The breakdown of memory that INFO memory and MEMORY STATS report.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryUse {
@@ -402,7 +421,7 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
     let human = |bytes: usize| human(bytes as u64);
     let log_bytes = server.mem_total_replication_buffers();
     let early_bytes = server.replication.master.as_ref().map_or(0, |master| master.early.bytes());
-    let shared_bytes: usize = server.clients.iter().map(|client| client.out.borrowed_bytes()).sum();
+    let references = ReplyReferences::of(server);
     fields! { out;
         "used_memory": memory.used;
         "used_memory_human": human(memory.used);
@@ -454,8 +473,8 @@ fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
         "mem_replica_full_sync_buffer": early_bytes;
         "mem_clients_slaves": server.mem_clients_slaves();
         "mem_clients_normal": memory.clients_normal;
-        "mem_clients_normal_shared": shared_bytes;
-        "mem_clients_normal_unshared": server.keyspace.ledger().bytes_of(Account::ClientOutput);
+        "mem_clients_normal_shared": references.shared_bytes;
+        "mem_clients_normal_unshared": references.unshared_bytes;
         "mem_cluster_slot_migration_output_buffer": server.slot_moves.memory_bytes();
         "mem_cluster_slot_migration_input_buffer": server.slot_moves.input_bytes();
         "mem_cluster_slot_migration_input_buffer_peak": server.slot_moves.input_bytes_peak;
@@ -710,6 +729,7 @@ fn write_stats(server: &Server, out: &mut String) {
         "acl_access_denied_key": stats.acl_access_denied.key;
         "acl_access_denied_channel": stats.acl_access_denied.channel;
         "acl_access_denied_tls_cert": stats.acl_access_denied.tls_cert;
+        "cluster_incompatible_ops": stats.cluster_incompatible_ops;
         "acl_access_denied_db": stats.acl_access_denied.database;
         "audit_log_enabled": u8::from(server.audit_log.is_some());
         "audit_log_events": audit.events;

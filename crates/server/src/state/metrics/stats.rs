@@ -108,6 +108,8 @@ pub struct Stats {
     pub total_net_repl_output_bytes: u64,
     pub total_net_output_bytes: u64,
     pub rejected_connections: u64,
+    /// Sampled requests that a cluster would refuse.
+    pub(crate) cluster_incompatible_ops: u64,
     /// Bus links closed because authentication failed.
     pub cluster_bus_auth_failures: u64,
     /// Open bus links that are not authenticated. The reactor counts them ten times a second.
