@@ -66,11 +66,20 @@ fn replicas_receive_the_same_commands_as_from_redis() {
         ("MULTI\nPUBLISH c m\nEXEC\n", "[SELECT 0][PUBLISH c m]"),
         ("MULTI\nPUBLISH c m\nINCR n\nEXEC\n", "[MULTI][PUBLISH c m][INCR n][EXEC]"),
         ("EVAL \"redis.set_repl(redis.REPL_NONE) redis.call('PUBLISH', 'c', 'm')\" 0\n", ""),
-        ("EVAL \"redis.set_repl(redis.REPL_AOF) redis.call('INCR', 'n') redis.call('INCR', 'n')\" 0\n", ""),
         ("MULTI\nPUBLISH c m\nPUBLISH c n\nEXEC\n", "[MULTI][PUBLISH c m][PUBLISH c n][EXEC]"),
         ("set k v pxat 9999999999999\n", "[set k v pxat 9999999999999]"),
     ] {
         node.send("a", requests.as_bytes());
         assert_eq!(std::iter::from_fn(|| node.read("r")).collect::<String>(), expected);
     }
+}
+
+#[test]
+fn replicas_receive_no_transaction_whose_commands_are_only_for_the_aof() {
+    let mut node = master_with_replica();
+    node.ask("INCR n");
+    node.read_raw("r");
+    node.ask("EVAL \"redis.set_repl(redis.REPL_AOF) redis.call('INCR', 'n') redis.call('INCR', 'n')\" 0");
+    // Newlines keep the offsets aligned.
+    assert_eq!(String::from_utf8_lossy(&node.read_raw("r")).trim(), "");
 }

@@ -478,8 +478,7 @@ fn hashes_of_prepared_fields_are_set() {
         > HSET u:1 more 1
         (int) 1
         > HGETALL u:1
-        !reference differs: a new field takes its place among the others in order there
-        [age 37 city Bergen name Bob more 1]
+        [age 37 city Bergen more 1 name Bob]
         > HIMPORT SET u:1 user a b c
         OK
         > HDEL u:1 name nosuch

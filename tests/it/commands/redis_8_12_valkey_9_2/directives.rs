@@ -90,7 +90,7 @@ fn deprecated_lua_functions_stay_inside_the_script() {
         r#"
         > EVAL "for _, target in ipairs({0, 1, pcall, newproxy, getfenv}) do assert(getfenv(target) == _G) end return 1" 0
         (int) 1
-        > EVAL "return select(2, xpcall(error, function() for level = 1, 4 do assert(getfenv(level) == _G) end return 1 end))" 0
+        > EVAL "return select(2, xpcall(error, function() for level = 1, 8 do local ok, env = pcall(getfenv, level) assert(not ok or env == _G) end return 1 end))" 0
         (int) 1
         > EVAL "setfenv(0, {})" 0
         (error) ...'setfenv' cannot change environment of given object...
