@@ -39,3 +39,29 @@ fn a_key_with_a_line_feed_has_no_channel_per_subkey() {
         "#,
     );
 }
+
+#[test]
+fn fnx_replaces_the_last_expired_field_without_deleting_the_key() {
+    check(
+        &[("enable-debug-command", "yes"), ("notify-keyspace-events", "Khg")],
+        "
+        > DEBUG SET-ACTIVE-EXPIRE 0
+        OK
+        > HSETEX h PX 10 FIELDS 1 f old
+        (int) 1
+        > EXPIRE h 100
+        (int) 1
+        s> SUBSCRIBE __keyspace@0__:h
+        [subscribe __keyspace@0__:h (int) 1]
+        ~ 20
+        > HSETEX h FNX KEEPTTL FIELDS 1 f new
+        (int) 1
+        < s [message __keyspace@0__:h hexpired]
+        < s [message __keyspace@0__:h hset]
+        > HGET h f
+        new
+        > TTL h
+        (int) 100
+        ",
+    );
+}

@@ -472,11 +472,19 @@ impl<'a> SetEx<'a> {
 
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     let key = cx.argv[1];
-    let request = SetEx::parse(cx)?;
+    let mut request = SetEx::parse(cx)?;
     let exists = lookup_before_write(&mut cx.db, key)?.is_some();
     if request.key_must_exist == Some(!exists) {
         cx.reply.int(0);
         return Ok(Outcome::Done);
+    }
+    let overwritten = if request.presence == Presence::None { only_expired_fields(cx, &request) } else { Vec::new() };
+    if !overwritten.is_empty() {
+        // Deleting these fields first would delete the key, and its expiry with it.
+        request.presence = Presence::Any;
+        if request.ttl == FieldTtl::Keep {
+            request.ttl = FieldTtl::Clear;
+        }
     }
     if request.presence != Presence::Any {
         cx.db.expire_fields(key, request.names());
@@ -495,6 +503,10 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     let ttl = if past { FieldTtl::Clear } else { request.ttl };
     if !matches!(ttl, FieldTtl::Clear) {
         cx.check_replicas(Feature::Hsetex, "HSETEX with a time or KEEPTTL")?;
+    }
+    if !overwritten.is_empty() {
+        cx.db.keyspace().stats.expired_subkeys += overwritten.len() as u64;
+        cx.db.notify_subkeys(Notify::HASH, "hexpired", key, || overwritten.iter().map(|name| name.to_vec()).collect());
     }
     let limits = limits(cx);
     let seed = cx.db.keyspace().hash_seed();
@@ -525,6 +537,20 @@ fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
         request.propagate(cx, key);
     }
     Ok(Outcome::Done)
+}
+
+/// The fields of the request's hash, if all of them have expired and the request names them all. Otherwise none.
+fn only_expired_fields<'a>(cx: &mut DataContext<'_>, request: &SetEx<'a>) -> Vec<&'a [u8]> {
+    let clock = cx.db.field_clock();
+    let Some(hash) = cx.db.peek(cx.argv[1]).and_then(HashRef::of) else { return Vec::new() };
+    if hash.len() > request.pairs.len() / 2 {
+        return Vec::new();
+    }
+    let is_expired = |name: &&[u8]| hash.get(name).and_then(|field| field.expire_at).is_some_and(|at| at < clock.0);
+    let mut names: Vec<&[u8]> = request.names().filter(is_expired).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.len() == hash.len() { names } else { Vec::new() }
 }
 
 /// Replies with an array of the values of these fields, and removes the fields. Returns the names of the fields that
