@@ -186,14 +186,18 @@ fn options_for_unsupported_features_cause_a_startup_warning() {
     let folder = folder("missing");
     let log = folder.join("log");
     let path = log.display().to_string();
-    let options = ["--rdma-port", "5", "--shutdown-on-sigterm", "safe", "--logfile", &path];
+    let options =
+        ["--cluster-config-save-behavior", "best-effort", "--shutdown-on-sigterm", "safe", "--logfile", &path];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = Conn::to(&server);
-    let refused = "-ERR CONFIG SET failed (possibly related to argument 'rdma-port') - this server does not have";
-    assert!(conn.ask_inline("CONFIG SET rdma-port 5").starts_with(refused));
+    let refused = "-ERR CONFIG SET failed (possibly related to argument 'cluster-config-save-behavior') - this server does not have";
+    assert!(conn.ask_inline("CONFIG SET cluster-config-save-behavior best-effort").starts_with(refused));
     assert_eq!(conn.ask_inline("CONFIG SET shutdown-on-sigint failover"), "+OK");
     let said = std::fs::read_to_string(&log).expect("the log");
-    assert!(said.contains("WARNING: rdma-port is left at its default: this server does not have"), "{said}");
+    assert!(
+        said.contains("WARNING: cluster-config-save-behavior is left at its default: this server does not have"),
+        "{said}"
+    );
     for vain in ["'safe' of shutdown-on-sigterm", "'failover' of shutdown-on-sigint"] {
         assert_eq!(said.matches(&format!("WARNING: {vain} has no effect here")).count(), 1, "{said}");
     }

@@ -171,8 +171,8 @@ fn names_are_unique_and_in_lower_case() {
 #[test]
 fn enabling_an_unsupported_feature_is_refused() {
     let mut config = Config::default();
-    let said = set_one(&mut config, "rdma-port", "5");
+    let said = set_one(&mut config, "cluster-config-save-behavior", "best-effort");
     assert!(said.is_err_and(|text| text.contains("- this server does not have ")));
-    assert_eq!(set_one(&mut config, "rdma-port", "0"), Ok(()));
+    assert_eq!(set_one(&mut config, "cluster-config-save-behavior", "sync"), Ok(()));
     assert_eq!(config, Config::default());
 }
