@@ -246,8 +246,10 @@ impl Subkeys {
             let Some(given) = Condition::parse(option) else { return Ok(false) };
             // Only Valkey combines conditions, and it has no expiring members.
             let may_combine = self.type_ == Type::Hash || word.is_none() || given == condition;
-            let both = condition.and(given).filter(|_| may_combine);
-            condition = both.ok_or(CommandError::err("Multiple condition flags specified"))?;
+            condition = match condition.and(given) {
+                Some(both) if may_combine => both,
+                _ => return Err(CommandError::err("Multiple condition flags specified")),
+            };
             word.get_or_insert(option);
             Ok(true)
         })?;

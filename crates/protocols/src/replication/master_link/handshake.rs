@@ -376,7 +376,8 @@ impl Master {
                 let offset_word = words.next().unwrap_or_default();
                 let offset = parse_offset(offset_word);
                 let is_forkless = greeting.accepts_forkless && offset_word == "-1";
-                let Some(replid) = replid.filter(|_| offset.is_some() || is_forkless) else {
+                let is_offset_valid = offset.is_some() || is_forkless;
+                let (Some(replid), true) = (replid, is_offset_valid) else {
                     log::warning("Master replied with wrong +FULLRESYNC syntax.");
                     return Some(Step::GiveUp);
                 };
