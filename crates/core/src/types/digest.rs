@@ -90,7 +90,12 @@ fn mix_set(digest: &mut Digest, entry: EntryRef<'_>) {
         let name = member.name.as_bytes(&mut digits);
         match member.expire_at {
             None => digest.add(name),
-            Some(_) => digest.add(&[name, b"!!sexpire!!"].concat()),
+            Some(_) => {
+                let mut expiring = Digest::default();
+                expiring.chain(name);
+                expiring.add(b"!!sexpire!!");
+                digest.merge(expiring);
+            }
         }
     }
 }

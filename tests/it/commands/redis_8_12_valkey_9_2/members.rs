@@ -360,3 +360,27 @@ fn a_writable_replica_adds_an_expired_member_again_and_does_not_move_one() {
         (int) 0",
     );
 }
+
+#[test]
+fn a_writable_replica_pops_only_unexpired_members() {
+    for expired in [3, 700] {
+        let mut node = replica_with_expired_elements(6, expired);
+        let mut popped = Vec::new();
+        for (request, count) in [("SPOP s", 1), ("SPOP s 0", 0), ("SPOP s 2", 2), ("SPOP s 1000", 3), ("SPOP s 1", 0)] {
+            let reply = node.ask(request);
+            let names: Vec<String> = reply.trim_matches(['[', ']']).split_whitespace().map(str::to_owned).collect();
+            assert_eq!(names.len(), count, "{request}: {reply}");
+            popped.extend(names);
+        }
+        popped.sort();
+        assert_eq!(popped, ["live1", "live2", "live3", "live4", "live5", "live6"]);
+        assert_eq!(node.ask("SPOP s"), "(nil)");
+    }
+}
+
+#[test]
+fn the_digest_of_an_expiring_member_is_that_of_redis_8_12() {
+    let mut node = TestNode::new(&[("enable-debug-command", "yes")]);
+    node.ask("SADDEX s PXAT 4000000000000 MEMBERS 1 m");
+    assert_eq!(node.ask("DEBUG DIGEST-VALUE s"), "[7e12d69bcd15f0655a1e9498cde60835d57cccd1]");
+}

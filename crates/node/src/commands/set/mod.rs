@@ -523,7 +523,9 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
         }
     };
     cx.db.expire_due_members(key);
-    let size = lookup_before_write(&mut cx.db, key)?.map_or(0, SetRef::len);
+    let stored_count = lookup_before_write(&mut cx.db, key)?.map_or(0, SetRef::len);
+    let live_members = live_members_among_expired(&cx.db, key);
+    let size = live_members.as_ref().map_or(stored_count, Vec::len);
     if size == 0 || count == Some(0) {
         if count.is_some() {
             cx.reply.set(0)
@@ -536,11 +538,14 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
     if count.is_some() {
         cx.reply.set(wanted.min(size));
     }
-    if wanted >= size && count.is_some() {
-        pop_all(cx, key, size)?;
-        return Ok(Outcome::Done);
-    }
-    let popped = pop_some(cx, key, wanted);
+    let popped = match live_members {
+        Some(members) => pop_among(cx, key, members, wanted)?,
+        None if wanted >= size && count.is_some() => {
+            pop_all(cx, key, size)?;
+            return Ok(Outcome::Done);
+        }
+        None => pop_some(cx, key, wanted),
+    };
     for member in &popped {
         cx.reply.bulk(member);
     }
@@ -555,6 +560,36 @@ fn spop(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     Ok(Outcome::Done)
+}
+
+/// The unexpired members of a set that also has expired ones, and None for any other key. After `expire_due_members`,
+/// only a writable replica has such a set.
+#[inline]
+fn live_members_among_expired(db: &Db<'_>, key: &[u8]) -> Option<Vec<Vec<u8>>> {
+    if !has_expired_members(db, key) {
+        return None;
+    }
+    let set = LiveSet::of(db.view(key)?, db.field_clock())?;
+    Some(set.iter().map(|member| member.as_bytes(&mut itoa::Buffer::new()).to_vec()).collect())
+}
+
+/// Removes and returns up to `count` random ones of `members`.
+#[cold]
+fn pop_among(
+    cx: &mut DataContext<'_>,
+    key: &[u8],
+    mut members: Vec<Vec<u8>>,
+    count: usize,
+) -> Result<Vec<Vec<u8>>, CommandError> {
+    let mut rng = fork_rng(cx);
+    let mut popped = Vec::new();
+    while popped.len() < count && !members.is_empty() {
+        let index = rng.below(members.len() as u64) as usize;
+        popped.push(members.swap_remove(index));
+    }
+    let names: Vec<&[u8]> = popped.iter().map(Vec::as_slice).collect();
+    remove_members(cx, key, &names)?;
+    Ok(popped)
 }
 
 /// Returns all members and deletes the set.
