@@ -10,7 +10,7 @@ const RUSSET_0_9: &str = RUSSET_0_4;
 const VALKEY_9_1: &str = "listening-port 7000 capa eof capa psync2 version 9.1.0";
 const VALKEY_9_2: &str = "listening-port 7000 capa eof capa psync2 version 9.2.0";
 const RUSSET_NEWEST: &str = "listening-port 7000 capa eof capa psync2 capa russet capa redis-8.12 capa timeseries \
-                             capa bitmaps capa path-hashes";
+                             capa bitmaps capa path-hashes capa deleted-pending";
 
 const PHSET: &str = "PHSET s /a FIELDS 1 f v";
 const SADDEX: &str = "SADDEX s EX 1000 MEMBERS 1 a";
@@ -376,6 +376,25 @@ fn a_chained_replica_of_0_9_is_disconnected_before_a_bitmap_or_a_path_hash() {
         assert!(["bitmap", "pathhash"].contains(&node.ask("TYPE s").as_str()), "{}", stream.escape_ascii());
         assert!(!node.is_connected("older"), "{}", stream.escape_ascii());
         assert_eq!(node.read_raw("current"), stream);
+    }
+}
+
+#[test]
+fn a_replica_that_would_skip_the_pending_entry_of_a_deleted_message_gets_a_full_sync() {
+    const CLAIM: &str = "XCLAIM x g c 0 1-1 TIME 5 RETRYCOUNT 1 JUSTID FORCE";
+    let replicas =
+        [(RUSSET_0_9, false), (REDIS, false), (VALKEY_9_1, false), (VALKEY_9_2, true), (RUSSET_NEWEST, true)];
+    for (options, has_feature) in replicas {
+        let mut node = replica_node(&[]);
+        attach(&mut node, "r", options);
+        receive_from_master(&mut node, &commands(&["XADD x 1-1 f 1", "XGROUP CREATE x g 1-1", CLAIM]));
+        receive_from_master(&mut node, &commands(&["XACK x g 1-1", "XDEL x 1-1"]));
+        assert!(node.is_connected("r"), "{options}");
+
+        let before = psync_at_end(&mut node);
+        receive_from_master(&mut node, &commands(&[CLAIM]));
+        assert_eq!(node.is_connected("r"), has_feature, "{options}");
+        assert_eq!(resumes(&mut node, "again", options, &before), has_feature, "{options}");
     }
 }
 

@@ -99,6 +99,8 @@ pub enum Feature {
     Bitmaps,
     /// Path hashes.
     PathHashes,
+    /// The form of XCLAIM with which Valkey restores a pending entry whose message is deleted. Russet only forwards it.
+    DeletedPending,
     /// A payload of RESTORE with the RDB version 11.
     Payload11,
     /// A payload with the version 12.
@@ -113,9 +115,9 @@ pub enum Feature {
 
 impl Feature {
     /// The features that Russet's replicas announce with `REPLCONF capa` and their name.
-    pub const NAMED_CAPABILITIES: [Feature; 2] = [Feature::Bitmaps, Feature::PathHashes];
+    pub const NAMED_CAPABILITIES: [Feature; 3] = [Feature::Bitmaps, Feature::PathHashes, Feature::DeletedPending];
 
-    const ALL: [Feature; 27] = [
+    const ALL: [Feature; 28] = [
         Feature::MemberExpiry,
         Feature::BlessedKeys,
         Feature::CountMinCellSize,
@@ -138,6 +140,7 @@ impl Feature {
         Feature::Lmovem,
         Feature::Bitmaps,
         Feature::PathHashes,
+        Feature::DeletedPending,
         Feature::Payload11,
         Feature::Payload12,
         Feature::Payload15,
@@ -170,6 +173,7 @@ impl Feature {
             Feature::Lmovem => "lmovem",
             Feature::Bitmaps => "bitmaps",
             Feature::PathHashes => "path-hashes",
+            Feature::DeletedPending => "deleted-pending",
             Feature::Payload11 => "payload-11",
             Feature::Payload12 => "payload-12",
             Feature::Payload15 => "payload-15",
@@ -201,7 +205,7 @@ impl Feature {
             Feature::Xidmprecord | Feature::Xnack | Feature::Arrays | Feature::AggregateCount => (Some((8, 8)), None),
             Feature::Lmovem | Feature::Payload15 => (Some((8, 10)), None),
             Feature::Bitmaps | Feature::Payload17 => (Some(REDIS_8_12), None),
-            Feature::PathHashes => (None, Some((9, 2))),
+            Feature::PathHashes | Feature::DeletedPending => (None, Some((9, 2))),
             Feature::ValkeyPayload => (None, Some((9, 0))),
         };
         Some(Since { redis, valkey })

@@ -6,6 +6,7 @@ use crate::base::UnixMillis;
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::keyspace::Notify;
+use crate::replication::Feature;
 use crate::resp::CommandError;
 use crate::spec::*;
 use crate::state::context::Args;
@@ -216,6 +217,8 @@ struct ClaimResults {
     last_id: StreamId,
     entries_read: Option<u64>,
     advanced_last_id: bool,
+    /// Whether an entry has become pending although its message is deleted.
+    restored_deleted: bool,
 }
 
 /// Marks a consumer as seen, creating it if missing. Returns its name and whether it was created, or None if the group
@@ -242,6 +245,9 @@ fn xclaim(cx: &mut DataContext<'_>) -> CommandResult {
     if results.created_consumer {
         notify_consumer_created(cx, key);
     }
+    if results.restored_deleted {
+        cx.propagation.note_feature(Feature::DeletedPending);
+    }
     if options.restores_deleted {
         // The request is propagated unchanged, because the usual form would not restore these entries.
         cx.db.count_changes(results.claimed.len() as u64);
@@ -265,8 +271,10 @@ fn claim(stream: &mut Stream, name: &[u8], consumer: &[u8], options: &ClaimOptio
     results.entries_read = group.entries_read;
     for &id in &options.ids {
         let old = stream.group(name)?.pending().get(&id).cloned();
-        let is_restored = options.restores_deleted && old.is_none();
-        if !is_restored && stream.get(id).is_none() {
+        let is_deleted = stream.get(id).is_none();
+        if is_deleted && options.restores_deleted && old.is_none() {
+            results.restored_deleted = true;
+        } else if is_deleted {
             if let Some(old) = old {
                 stream.group_mut(name)?.remove(id);
                 results.claimed.push(Claimed {
