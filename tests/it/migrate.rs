@@ -196,3 +196,31 @@ fn a_blessing_is_omitted_only_for_a_key_that_the_target_has_refused() {
     }
     run(&mut node, "< a (error) ERR Target instance replied with error: ERR Bad data format\n> KEYS *\n[b]");
 }
+
+#[test]
+fn a_native_bitmap_is_not_sent_to_a_target_that_would_store_a_string() {
+    const REFUSAL: &str = "(error) ERR Target instance would store a native bitmap as a string. Upgrade it";
+    let targets = [
+        ("-ERR wrong number of arguments for 'bitconvert' command", 1, REFUSAL, "(int) 2"),
+        ("-ERR unknown command 'BITCONVERT'", 3, "OK", "(int) 0"),
+    ];
+    for (probe_reply, restore_count, expected, kept) in targets {
+        let mut node = started(&[("bitmap-default-roaring", "yes")]);
+        for request in ["SET text 1", "SETBIT b 100000000 1", "SETBIT c 1 1"] {
+            node.ask(request);
+        }
+        run(&mut node, "> MIGRATE host 7 \"\" 0 1000 KEYS text b c\n(none)");
+        let link = open(&mut node);
+        let mut requests = sent(&mut node);
+        assert!(requests.ends_with("BITCONVERT"), "{requests}");
+        reply(&mut node, link, "+OK");
+        reply(&mut node, link, probe_reply);
+        requests += &sent(&mut node);
+        assert_eq!(requests.matches("BITCONVERT").count(), 1);
+        assert_eq!(requests.matches("RESTORE").count(), restore_count);
+        for _ in 1..restore_count {
+            reply(&mut node, link, "+OK");
+        }
+        run(&mut node, &format!("< a {expected}\n> DBSIZE\n{kept}"));
+    }
+}

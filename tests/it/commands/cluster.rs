@@ -3,7 +3,7 @@ use std::path::Path;
 use russet_core::base::disk::MemoryDisk;
 use russet_core::base::{LinkEnd, LinkId, LinkOwner};
 use russet_node::LinkAddresses;
-use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
+use russet_protocols::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet, Status};
 use russet_server::state::Action;
 
 use crate::runner::{TestNode, check, check_with, run};
@@ -257,13 +257,13 @@ fn configured_member(myself: &str, other: &str, extensions: Vec<Extension>, conf
     let mut node = TestNode::start_on(disk, config);
     node.links = Some(Vec::new());
     node.advance_ms(200);
-    answer_once(&mut node, extensions);
+    answer_once(&mut node, extensions, Status::default());
     node.advance_ms(1900);
     node
 }
 
 /// Plays the other master for one pong, without which a restarted master would not serve.
-fn answer_once(node: &mut TestNode, extensions: Vec<Extension>) {
+fn answer_once(node: &mut TestNode, extensions: Vec<Extension>, status: Status) {
     let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
     let links: Vec<_> = node.links.take().into_iter().flatten().filter_map(link_of).collect();
     let (_, other) =
@@ -282,7 +282,7 @@ fn answer_once(node: &mut TestNode, extensions: Vec<Extension>) {
         flags: other.flags,
         is_cluster_down: false,
         message_flags: MessageFlags::EXTENSIONS,
-        status: Default::default(),
+        status,
     };
     let body = Body::Heartbeat { kind: Kind::Pong, gossip: Vec::new(), extensions };
     let (pong, ip) = (Packet { header: Some(Box::new(header)), body }.emit(), [127, 0, 0, 1].into());
@@ -842,6 +842,25 @@ fn an_export_fails_if_the_target_requests_the_pause_during_the_snapshot() {
     node.node.link_received(link, b"*3\r\n$7\r\nCLUSTER\r\n$9\r\nSYNCSLOTS\r\n$13\r\nREQUEST-PAUSE\r\n");
     let status = node.ask("CLUSTER GETSLOTMIGRATIONS");
     assert!(status.contains("does not fit the state"), "{status}");
+}
+
+#[test]
+fn an_export_to_a_node_that_would_store_bitmaps_as_strings_fails_once_there_is_one() {
+    let russet_0_9 = Status::from_wire(0, 1, 0);
+    for (status, is_aborted) in [(russet_0_9, true), (Status::default(), false)] {
+        let mut node = migration_member(Vec::new());
+        node.advance_ms(1000);
+        answer_once(&mut node, Vec::new(), status);
+        node.links = Some(Vec::new());
+        assert_eq!(node.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3301 NODE {B}")), "OK");
+        accept_slot_link(&mut node, &["+OK\r\n"]);
+        node.ask("SETBIT b 1 1");
+        assert!(node.ask("CLUSTER GETSLOTMIGRATIONS").contains("snapshotting"));
+        node.ask("CONFIG SET bitmap-default-roaring yes");
+        node.ask("SETBIT b 2 1");
+        let migrations = node.ask("CLUSTER GETSLOTMIGRATIONS");
+        assert_eq!(migrations.contains("would store as strings"), is_aborted, "{migrations}");
+    }
 }
 
 /// A master whose export of slot 0 has scanned only a part of the slot, and waits for its encoder. Returns it with

@@ -6,7 +6,7 @@ use std::fmt;
 use super::process::Process;
 use super::slots::SlotSet;
 use super::vote::OpenVote;
-use super::wire::RunId;
+use super::wire::{RunId, StatusFlags};
 use crate::base::{MonoTime, Now, Rng, SLOTS, Slot};
 
 /// The length of a node ID, in bytes.
@@ -362,6 +362,13 @@ impl Node {
     /// Whether the node runs Redis 8, which has its own slot migration protocol.
     pub fn is_redis_8(&self) -> bool {
         self.dialect() == Dialect::Redis8
+    }
+
+    /// Whether the node turns the native bitmaps that it imports into strings, as Russet does up to 0.9. Other servers
+    /// without that type refuse them.
+    pub fn converts_bitmaps(&self) -> bool {
+        let status = &self.process.status;
+        status.is_from_russet() && !status.has(StatusFlags::STORES_BITMAPS)
     }
 
     /// Which extensions are sent to the node.

@@ -190,9 +190,10 @@ impl Cluster {
             .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
-            // These two flags are capabilities, which this release always has.
+            // These three flags are capabilities, which this release always has.
             .or_if(StatusFlags::SYNC_REPLICATION, true)
             .or_if(StatusFlags::ARBITRATES, true)
+            .or_if(StatusFlags::STORES_BITMAPS, true)
             .or_if(StatusFlags::EXCLUDED, self.in_sync.is_excluded)
             .or_if(StatusFlags::REVOCABLE, self.manual.dispute().is_some())
             .or_if(StatusFlags::ELECTING, self.election.is_counting_votes())

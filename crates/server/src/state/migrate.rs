@@ -47,6 +47,8 @@ pub struct Transfer {
 pub(crate) enum Sent {
     Auth,
     Select(i64),
+    /// The request whose error shows whether the target converts native bitmaps.
+    BitmapProbe,
     Restore {
         key: Vec<u8>,
         /// Length of the value.
@@ -77,6 +79,8 @@ pub(crate) struct Way {
     pub(crate) is_reused: bool,
     /// Whether the target needs values in the portable DUMP format that most servers can read.
     pub(crate) wants_wide: bool,
+    /// Whether the target turns a restored native bitmap into a string. None until it has answered `BitmapProbe`.
+    pub(crate) converts_bitmaps: Option<bool>,
     /// The database that is selected on the target.
     pub(crate) selected: i64,
     /// The first transfer is running, and the others wait.

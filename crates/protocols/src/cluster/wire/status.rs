@@ -68,6 +68,8 @@ impl StatusFlags {
     pub(crate) const ARBITRATES: StatusFlags = StatusFlags(1 << 16);
     /// The graceful failover for which the sender has paused writes, or requests votes, is subject to arbitration.
     pub(crate) const REVOCABLE: StatusFlags = StatusFlags(1 << 17);
+    /// The sender stores native bitmaps. A Russet node without this flag turns those that it imports into strings.
+    pub(crate) const STORES_BITMAPS: StatusFlags = StatusFlags(1 << 18);
 
     /// Flags that contain only this persistence level, in bits 6 and 7.
     pub(crate) const fn of(durability: Durability) -> StatusFlags {

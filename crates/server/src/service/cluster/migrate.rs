@@ -13,6 +13,7 @@ use crate::state::client::wake;
 use crate::state::migrate::{Migrations, PayloadFormat, Sent, Way};
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{Action, Server, Target, Transfer};
+use crate::storage::Type;
 
 use crate::dispatch::deliver;
 use crate::persistence::rdb;
@@ -30,6 +31,7 @@ const NO_CONNECTION: &str = "IOERR error or timeout connecting to the client";
 const NOT_WRITTEN: &str = "IOERR error or timeout writing to target instance";
 const NO_LEASE: &str = "TRYAGAIN This server has lost contact with its in-sync set, or is no longer its master";
 const NOT_READ: &str = "IOERR error or timeout reading to target instance";
+const CONVERTS_BITMAPS: &str = "ERR Target instance would store a native bitmap as a string. Upgrade it";
 
 fn link(number: u64) -> LinkId {
     LinkId { owner: LinkOwner::Migration, number }
@@ -60,6 +62,7 @@ fn new_connection(server: &Server, target: Target, transfer: Transfer) -> Way {
         is_greeted: false,
         is_reused: false,
         wants_wide: false,
+        converts_bitmaps: None,
         selected: 0,
         transfers: [transfer].into(),
         sent: Default::default(),
@@ -111,7 +114,7 @@ fn resume(server: &mut Server, number: u64) {
                 way.sent.push_back(Sent::Select(transfer.target_db));
             }
         }
-        // Keys are sent only after the target has confirmed the database selection.
+        // Keys are sent only after the target has confirmed the database selection, and answered a probe.
         let is_greeted = way.sent.iter().all(|sent| matches!(sent, Sent::Restore { .. }));
         if is_greeted && transfer.error.is_none() && !server.migrations.is_resting {
             let now = server.now.unix();
@@ -208,6 +211,18 @@ fn send_keys(
         // The key may have been deleted since the request arrived.
         let mut db = keyspace.db(transfer.db);
         let Some(entry) = db.peek(&key) else { continue };
+        if entry.value_type() == Type::Bitmap && way.converts_bitmaps != Some(false) {
+            if way.converts_bitmaps.is_some() {
+                transfer.error = Some(CONVERTS_BITMAPS.to_owned());
+                return;
+            }
+            // Russet up to 0.9 restores a bitmap as a string. It is the only server whose clients know this command,
+            // which has no effect without a key.
+            write_request(bytes, &[b"BITCONVERT"]);
+            way.sent.push_back(Sent::BitmapProbe);
+            transfer.keys.push_front(key);
+            return;
+        }
         if !transfer.copies && !migrations.in_flight.lock(transfer.db, &key, transfer.number) {
             transfer.error = Some("ERR Another MIGRATE is moving one of these keys".to_owned());
             return;
@@ -270,6 +285,10 @@ fn handle_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
     let error =
         error.map(|text| format!("ERR Target instance replied with error: {}", log::without_quoted_arguments(&text)));
     match sent {
+        Sent::BitmapProbe => {
+            way.converts_bitmaps = Some(line.starts_with(b"-ERR wrong number of arguments"));
+            return;
+        }
         Sent::Select(db) if error.is_none() => way.selected = db,
         Sent::Restore { key, format, .. } if format != PayloadFormat::Wide && is_foreign(line) => {
             // The target is older, or uses the other RDB dialect (Redis or Valkey). Send the key again.
@@ -329,6 +348,7 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         way.is_greeted = false;
         way.is_reused = false;
         way.selected = 0;
+        way.converts_bitmaps = None;
         let Some(way) = server.migrations.ways.remove(&number) else { return };
         for (db, key, transfer) in &freed {
             server.migrations.in_flight.unlock(*db, key, *transfer);

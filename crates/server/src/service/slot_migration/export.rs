@@ -33,7 +33,7 @@
 //! link has taken from there but not yet written.
 
 use crate::base::{LinkEnd, LinkId, LinkOwner, MonoTime, Now, Rng, Slot, log};
-use crate::cluster::{Cluster, MYSELF, NodeId, NodeKey, SlotSet};
+use crate::cluster::{Cluster, MYSELF, Node, NodeId, NodeKey, SlotSet};
 use crate::config::Config;
 use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
 use crate::persistence::{Encoded, SlotStream};
@@ -67,6 +67,8 @@ pub(crate) const LOST_TARGET: &str =
 pub(crate) const SILENT: &str = "Timed out after too long with no interaction";
 pub(super) const UNPAUSED_EARLY: &str =
     "Unpaused before migration completed (migration may have succeeded with lost writes)";
+const CONVERTS_BITMAPS: &str =
+    "The source has native bitmaps, which the target would store as strings. Upgrade the target";
 pub(crate) const FLUSHED: &str = "Data was flushed";
 
 pub(crate) fn link(number: u64) -> LinkId {
@@ -542,6 +544,9 @@ pub fn work(server: &mut Server) {
     send_copied_keys(&server.slot_moves, &mut server.keyspace);
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for &number in &numbers {
+        if would_convert_bitmaps(server, number) {
+            abort_unless_granted(server, number, CONVERTS_BITMAPS);
+        }
         let is_due = server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export));
         let slice_us = time_share::slice_us(server, SLICE_US);
         let cx = &mut MigrationContext::of(server);
@@ -555,6 +560,15 @@ pub fn work(server: &mut Server) {
         pause_if_ready(server, number);
         flush(&mut MigrationContext::of(server), number);
     }
+}
+
+/// Whether this node has native bitmaps, and the target of an export would turn them into strings. The keyspace does
+/// not track the types of each slot, so a bitmap in any slot counts.
+fn would_convert_bitmaps(server: &Server, number: u64) -> bool {
+    let Some(export) = server.slot_moves.exports.get(&number) else { return false };
+    let Some(nodes) = server.cluster.as_ref().map(|cluster| cluster.nodes()) else { return false };
+    let target = nodes.find(&export.about.target).and_then(|key| nodes.get(key));
+    target.is_some_and(Node::converts_bitmaps) && server.keyspace.has_bitmaps()
 }
 
 /// Whether there is migration work that can proceed as soon as it gets a time slice.
