@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use russet_core::base::{HashSeed, Rng};
 use russet_core::config::Config;
 use russet_core::storage::{Bitmap, BitmapLoader, ModuleValue, OwnedEntry, Type, alloc};
+use russet_core::types::bit_operation::Operation;
+use russet_core::types::bitmap::Bits;
 use russet_core::types::{module, native_bitmap};
 use russet_data::persistence::rdb::encode::{self, Compression, Form};
 use russet_data::persistence::rdb::{BuildLimits, Head, Reader, decode};
@@ -104,6 +106,41 @@ fn damaged_bytes_are_refused_or_give_a_valid_bitmap() {
         if let Some(bitmap) = load(&damaged, 100) {
             bitmap.check_invariants();
         }
+    }
+}
+
+#[test]
+fn the_values_of_a_sparse_block_must_ascend() {
+    let mut bitmap = random_bitmap(&mut Rng::new(1), 0);
+    bitmap.set(5, true);
+    bitmap.set(7, true);
+    let mut bytes = serialized(&bitmap);
+    let last_value = bytes.len() - 2;
+    for (value, is_valid) in [(6, true), (5, false), (4, false)] {
+        bytes[last_value] = value;
+        assert_eq!(load(&bytes, 100).is_some(), is_valid, "{value}");
+    }
+}
+
+#[test]
+fn a_complement_has_exactly_the_clear_bits_at_every_density() {
+    const BLOCK_BITS: u64 = 1 << 22;
+    const LEN_BITS: u64 = 2 * BLOCK_BITS + 70_000;
+    let complement = |bitmap: &Bitmap| native_bitmap::combine(Operation::Not, &[Bits::Native(bitmap)]);
+    let mut rng = Rng::new(3);
+    for count in [0, 1, 20, 3000, 30_000] {
+        let mut bitmap = Bitmap::default();
+        bitmap.grow(LEN_BITS / 8);
+        for _ in 0..count {
+            let start = [0, 65_000, BLOCK_BITS - 4000, LEN_BITS - 8000][rng.below(4) as usize];
+            bitmap.set(start + rng.below(8000), true);
+        }
+        let result = complement(&bitmap);
+        result.check_invariants();
+        assert!(result.zeros(0..LEN_BITS).eq(bitmap.ones(0..LEN_BITS)), "{count}");
+        let original = complement(&result);
+        original.check_invariants();
+        assert!(original.ones(0..LEN_BITS).eq(bitmap.ones(0..LEN_BITS)), "{count}");
     }
 }
 

@@ -95,3 +95,15 @@ fn the_reported_memory_is_close_to_the_allocated() {
         assert!((0.7..1.3).contains(&ratio), "{path_count} paths: {ratio}");
     }
 }
+
+#[test]
+fn a_prefix_of_any_length_is_found() {
+    let query = [b'a'; 200];
+    for len in 0..query.len() {
+        let mut paths = PathHash::default();
+        paths.set(&query[..len], &[b"f", b"v"], settings());
+        for query_len in 0..query.len() {
+            assert_eq!(paths.prefixes_of(&query[..query_len]).count(), usize::from(query_len >= len));
+        }
+    }
+}

@@ -74,6 +74,22 @@ impl Block {
         Block::from_values(values)
     }
 
+    /// Like `from_roaring`, without its copy. `build` must return a bitmap without spare capacity, and must neither
+    /// keep nor free other memory.
+    pub(super) fn build(build: impl FnOnce() -> Option<RoaringBitmap>) -> Option<Block> {
+        let (bits, bytes) = alloc::measure(|| {
+            let mut bits = build()?;
+            bits.optimize();
+            Some(bits)
+        });
+        let bits = bits?;
+        let statistics = bits.statistics();
+        if is_sparse(statistics.cardinality, u64::from(statistics.n_containers)) {
+            return Block::from_roaring(bits);
+        }
+        Some(Block::Roaring(Shared::new(Containers { bits, bytes: bytes.max(0) as usize })))
+    }
+
     fn packed(mut bits: RoaringBitmap) -> Block {
         bits.optimize();
         Block::Roaring(Shared::new(Containers::copy_of(&bits)))
@@ -90,6 +106,21 @@ impl Block {
         match self {
             Block::Sparse(values) => values.is_empty(),
             Block::Roaring(containers) => containers.bits.is_empty(),
+        }
+    }
+
+    pub(crate) fn has_bitsets(&self) -> bool {
+        match self {
+            Block::Sparse(_) => false,
+            Block::Roaring(containers) => containers.bits.statistics().n_bitset_containers > 0,
+        }
+    }
+
+    /// The greatest value.
+    pub(super) fn last(&self) -> Option<u32> {
+        match self {
+            Block::Sparse(values) => values.last().copied(),
+            Block::Roaring(containers) => containers.bits.max(),
         }
     }
 
@@ -259,7 +290,7 @@ fn trim_container(bits: &mut RoaringBitmap, value: u32) {
     }
 }
 
-fn is_sparse(bit_count: u64, container_count: u64) -> bool {
+pub(super) fn is_sparse(bit_count: u64, container_count: u64) -> bool {
     bit_count <= container_count * SPARSE_BITS_PER_CONTAINER as u64
 }
 

@@ -6,15 +6,16 @@
 //! header = cookie and container count | flags of run containers | (key u16 | cardinality - 1 u16)* | offsets
 //! ```
 //!
-//! The crate `roaring` encodes and validates the bodies, one block at a time. This module regroups them between blocks
-//! and buckets, so that no serialized copy of a whole bitmap is needed.
+//! The crate `roaring` encodes and validates the bodies, one block at a time, except for those of sparse blocks. This
+//! module regroups them between blocks and buckets, so that no serialized copy of a whole bitmap is needed.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use roaring::RoaringBitmap;
 
 use super::Bitmap;
-use super::block::{ARRAY_VALUES_MAX, BITSET_BYTES, BLOCK_BITS, Block, CONTAINER_BITS};
+use super::block::{ARRAY_VALUES_MAX, BITSET_BYTES, BLOCK_BITS, Block, CONTAINER_BITS, is_sparse};
 
 /// The cookies of a header without and with run containers.
 const COOKIE_PLAIN: u16 = 12346;
@@ -24,6 +25,8 @@ const OFFSETS_MIN: usize = 4;
 const BLOCKS_PER_BUCKET: u64 = (1 << 32) / BLOCK_BITS;
 /// The size of the chunks that `Layout::write` yields.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// The initial capacity of buffers, with which those of a small bitmap never grow.
+const SMALL_BYTES: usize = 256;
 
 /// The description of a container.
 #[derive(Clone, Copy)]
@@ -97,21 +100,27 @@ impl<'a> Layout<'a> {
         let mut containers = Vec::new();
         let mut bodies = Vec::new();
         for (index, block) in bitmap.blocks.iter() {
-            bodies.clear();
-            let described = write_bodies(block, &mut bodies);
+            let count_before = containers.len();
+            if let Block::Sparse(values) = block {
+                containers.extend(describe_sparse(values));
+            } else {
+                bodies.clear();
+                containers.extend(write_roaring_bodies(&block.to_roaring(), &mut bodies));
+            }
+            let added = containers.len() - count_before;
             let high = (index / BLOCKS_PER_BUCKET) as u32;
             match buckets.last_mut() {
-                Some((last, count)) if *last == high => *count += described.len(),
-                _ => buckets.push((high, described.len())),
+                Some((last, count)) if *last == high => *count += added,
+                _ => buckets.push((high, added)),
             }
-            containers.extend(described);
         }
         Layout { bitmap, buckets, containers }
     }
 
     /// Passes the serialized bitmap to `visit`, in chunks.
     pub(super) fn write(&self, visit: &mut dyn FnMut(&[u8])) {
-        let mut out = (self.buckets.len() as u64).to_le_bytes().to_vec();
+        let mut out = Vec::with_capacity(SMALL_BYTES);
+        out.extend_from_slice(&(self.buckets.len() as u64).to_le_bytes());
         let mut blocks = self.bitmap.blocks.iter().peekable();
         let mut first = 0;
         for &(high, count) in &self.buckets {
@@ -154,8 +163,18 @@ impl BitmapLoader {
             return;
         }
         let mut pending = std::mem::take(&mut self.pending);
-        pending.extend_from_slice(bytes);
-        let mut rest = &pending[..];
+        if pending.is_empty() {
+            pending.extend_from_slice(self.read_parts(bytes));
+        } else {
+            pending.extend_from_slice(bytes);
+            let unread_bytes = self.read_parts(&pending).len();
+            pending.drain(..pending.len() - unread_bytes);
+        }
+        self.pending = pending;
+    }
+
+    /// Reads the complete parts at the start of `rest`, and returns the remaining bytes.
+    fn read_parts<'a>(&mut self, mut rest: &'a [u8]) -> &'a [u8] {
         while !rest.is_empty() && !self.is_malformed {
             let mut input = rest;
             match self.read_part(&mut input) {
@@ -164,8 +183,7 @@ impl BitmapLoader {
                 Err(Stop::Malformed) => self.is_malformed = true,
             }
         }
-        pending.drain(..pending.len() - rest.len());
-        self.pending = pending;
+        rest
     }
 
     /// The bitmap. None if the bytes were malformed or incomplete, or had a bit beyond the length.
@@ -204,16 +222,18 @@ impl BitmapLoader {
 
     fn complete_block(&mut self, index_in_bucket: u64) -> Result<(), Stop> {
         let high = u64::from(self.high.unwrap_or(0));
-        let mut header = Vec::new();
-        write_header(&self.block_containers, &mut header);
-        let serialized = std::io::Read::chain(&header[..], &self.block_bodies[..]);
-        let bits = RoaringBitmap::deserialize_from(serialized).map_err(|_| Stop::Malformed)?;
-        let declared: usize = self.block_containers.iter().map(|container| container.cardinality()).sum();
-        let last_offset = high << 32 | u64::from(bits.max().unwrap_or(0));
-        if bits.len() != declared as u64 || last_offset / 8 >= self.bitmap.len_bytes {
+        let declared: u64 = self.block_containers.iter().map(|container| container.cardinality() as u64).sum();
+        let has_runs = self.block_containers.iter().any(|container| container.is_run);
+        let block = if !has_runs && is_sparse(declared, self.block_containers.len() as u64) {
+            read_sparse(&self.block_containers, &self.block_bodies)
+        } else {
+            read_roaring(&self.block_containers, &self.block_bodies)
+        };
+        let block = block.ok_or(Stop::Malformed)?;
+        let last_offset = high << 32 | u64::from(block.last().unwrap_or(0));
+        if block.count(0..=u32::MAX) != declared || last_offset / 8 >= self.bitmap.len_bytes {
             return Err(Stop::Malformed);
         }
-        let block = Block::from_roaring(bits).ok_or(Stop::Malformed)?;
         self.bitmap.add_block(high * BLOCKS_PER_BUCKET + index_in_bucket, block);
         self.block_containers.clear();
         self.block_bodies.clear();
@@ -221,21 +241,80 @@ impl BitmapLoader {
     }
 }
 
-/// Appends the bodies of a block's containers, and returns their descriptions.
-fn write_bodies(block: &Block, out: &mut Vec<u8>) -> Vec<Container> {
-    // A sparse block has too few values for a bitset.
+/// The block whose set bits are these ascending runs, which are within one block and are not adjacent. The crate has no
+/// other constructor that allocates each container only once.
+pub(super) fn block_of_runs(runs: impl Iterator<Item = Range<u64>>) -> Option<Block> {
+    const RUN_BYTES: u32 = 4;
+    let mut containers: Vec<Container> = Vec::new();
+    let mut bodies = Vec::with_capacity(SMALL_BYTES);
+    for Range { mut start, end } in runs {
+        while start < end {
+            let key = (start / CONTAINER_BITS) as u16;
+            let piece_end = end.min((start + 1).next_multiple_of(CONTAINER_BITS));
+            let last_rank = (piece_end - start - 1) as u16;
+            if let Some(container) = containers.last_mut()
+                && container.key == key
+            {
+                // A body begins with its number of runs.
+                let body_start = bodies.len() - container.body_bytes as usize;
+                container.last_rank += last_rank + 1;
+                container.body_bytes += RUN_BYTES;
+                let run_count = (container.body_bytes / RUN_BYTES) as u16;
+                bodies[body_start..body_start + 2].copy_from_slice(&run_count.to_le_bytes());
+            } else {
+                containers.push(Container { key, last_rank, is_run: true, body_bytes: 2 + RUN_BYTES });
+                bodies.extend_from_slice(&1u16.to_le_bytes());
+            }
+            bodies.extend_from_slice(&(start as u16).to_le_bytes());
+            bodies.extend_from_slice(&last_rank.to_le_bytes());
+            start = piece_end;
+        }
+    }
+    read_roaring(&containers, &bodies)
+}
+
+/// The block of these array containers. None if its values do not ascend.
+fn read_sparse(containers: &[Container], bodies: &[u8]) -> Option<Block> {
+    let mut lows = bodies.as_chunks().0;
+    let mut values = Vec::with_capacity(lows.len());
+    for container in containers {
+        let base = u32::from(container.key) << 16;
+        let array = lows.split_off(..container.cardinality())?;
+        values.extend(array.iter().map(|&low| base | u32::from(u16::from_le_bytes(low))));
+    }
+    values.is_sorted_by(|left, right| left < right).then_some(Block::Sparse(values))
+}
+
+/// The block of these containers. None if it is empty or malformed.
+fn read_roaring(containers: &[Container], bodies: &[u8]) -> Option<Block> {
+    let mut header = Vec::with_capacity(SMALL_BYTES);
+    write_header(containers, &mut header);
+    Block::build(|| RoaringBitmap::deserialize_from(std::io::Read::chain(&header[..], bodies)).ok())
+}
+
+/// The containers of a sparse block, which has too few values for a bitset.
+fn describe_sparse(values: &[u32]) -> impl Iterator<Item = Container> {
+    values.chunk_by(|left, right| left >> 16 == right >> 16).map(|array| Container {
+        key: (array[0] >> 16) as u16,
+        last_rank: array.len() as u16 - 1,
+        is_run: false,
+        body_bytes: 2 * array.len() as u32,
+    })
+}
+
+/// Appends the bodies of a block's containers.
+fn write_bodies(block: &Block, out: &mut Vec<u8>) {
     if let Block::Sparse(values) = block {
         out.extend(values.iter().flat_map(|&value| (value as u16).to_le_bytes()));
-        let describe = |array: &[u32]| Container {
-            key: (array[0] >> 16) as u16,
-            last_rank: array.len() as u16 - 1,
-            is_run: false,
-            body_bytes: 2 * array.len() as u32,
-        };
-        return values.chunk_by(|left, right| left >> 16 == right >> 16).map(describe).collect();
+    } else {
+        write_roaring_bodies(&block.to_roaring(), out);
     }
+}
+
+/// Appends the bodies of the containers of `bits`, and returns their descriptions.
+fn write_roaring_bodies(bits: &RoaringBitmap, out: &mut Vec<u8>) -> Vec<Container> {
     let start = out.len();
-    block.to_roaring().serialize_into(&mut *out).expect("a vector accepts all bytes");
+    bits.serialize_into(&mut *out).expect("a vector accepts all bytes");
     let mut serialized = &out[start..];
     let Ok(mut containers) = read_header(&mut serialized) else { unreachable!("the crate writes a valid header") };
     let header_end = out.len() - serialized.len();

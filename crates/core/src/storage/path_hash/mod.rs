@@ -22,6 +22,8 @@ pub struct PathHash {
     paths: OrderedMap<CheapBytes, PathFields>,
     /// The memory of the paths and their fields, outside of the map's nodes.
     content_bytes: usize,
+    /// Bit `n` is set once a path has had a length of `n`, modulo 64. Prefixes of other lengths need no lookup.
+    path_lengths: u64,
 }
 
 /// How the fields of a path are stored.
@@ -69,7 +71,7 @@ impl PathHash {
         // Each lookup finds another stored path, so a long query alone causes no more of them.
         std::iter::from_fn(move || {
             loop {
-                let longest = bound?;
+                let longest = self.longest_candidate(bound?)?;
                 let (path, fields) = self.paths.at_or_before(longest)?;
                 let common = path.iter().zip(longest).take_while(|(left, right)| left == right).count();
                 if common == path.len() {
@@ -79,6 +81,14 @@ impl PathHash {
                 bound = Some(&query[..common]);
             }
         })
+    }
+
+    /// The longest prefix of `query` that has the length of some path, according to `path_lengths`.
+    fn longest_candidate<'a>(&self, query: &'a [u8]) -> Option<&'a [u8]> {
+        // The rotation moves the bit of the query's length to the top, and those of shorter lengths below it.
+        let lengths = self.path_lengths.rotate_left(63 - (query.len() % 64) as u32);
+        let len = query.len().checked_sub(lengths.leading_zeros() as usize)?;
+        Some(&query[..len])
     }
 
     /// Sets fields from alternating names and values, of which there must be some. Returns the number of new fields.
@@ -99,6 +109,7 @@ impl PathHash {
     /// Adds a path that does not exist yet, with at least one field.
     pub(crate) fn insert(&mut self, path: &[u8], fields: PathFields) {
         let path = CheapBytes::from(path.to_vec());
+        self.path_lengths |= 1 << (path.len() % 64);
         self.content_bytes += path.memory_bytes() + fields.memory_bytes();
         self.paths.insert(path, fields);
     }
@@ -138,6 +149,7 @@ impl PathHash {
     pub fn check_invariants(&self) {
         self.paths.check_invariants();
         assert!(self.paths.iter().all(|(_, fields)| !fields.is_empty()));
+        assert!(self.paths.iter().all(|(path, _)| self.path_lengths >> (path.len() % 64) & 1 == 1));
         let sizes = self.paths.iter().map(|(path, fields)| path.memory_bytes() + fields.memory_bytes());
         assert_eq!(self.content_bytes, sizes.sum::<usize>());
     }

@@ -14,7 +14,7 @@ use crate::types::hash::EXPIRE_AT_MAX;
 use crate::types::import_template;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
-use super::reader::{LONG_BYTES, Reader};
+use super::reader::{LONG_BYTES, Reader, StringHead};
 use super::{
     BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, is_unknown_valkey_type, legacy, module,
     opcode, redis_8_12, stream,
@@ -153,7 +153,7 @@ impl Decoder {
                 self.read_listpack(reader)?;
                 self.set_of_pairs(reader, head, soonest)
             }
-            code::BITMAP_ROARING => bitmap(reader, head).map(Some),
+            code::BITMAP_ROARING => self.bitmap(reader, head).map(Some),
             code::PATH_HASH => module::read_untagged_path_hash(reader, &self.limits)
                 .map(|paths| Some(build::module_entry(head, Type::PathHash, paths))),
             code::SET_INTSET => {
@@ -363,6 +363,22 @@ impl Decoder {
         Ok(build::string_entry(head, &self.blob))
     }
 
+    fn bitmap(&mut self, reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
+        let len_bytes = reader.number()?;
+        let mut loader = BitmapLoader::new(len_bytes).ok_or_else(|| reader.bad("a bitmap that is too long"))?;
+        match reader.string_head()? {
+            // The buffers for decompression in parts would cost more than the rest of a small bitmap.
+            string @ StringHead::Compressed { len: ..LONG_BYTES, .. } => {
+                self.blob.clear();
+                reader.string_body_to(string, &mut self.blob)?;
+                loader.push(&self.blob);
+            }
+            string => reader.long_body(string, &mut |part| loader.push(part))?,
+        }
+        let bitmap = loader.finish().ok_or_else(|| reader.bad("a malformed roaring bitmap"))?;
+        Ok(build::module_entry(head, Type::Bitmap, Box::new(bitmap)))
+    }
+
     fn read_blob(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
         self.blob.clear();
         reader.string_to(&mut self.blob)
@@ -562,15 +578,6 @@ impl Decoder {
         }
         Ok(building.map(Building::finish))
     }
-}
-
-fn bitmap(reader: &mut Reader<'_>, head: Head<'_>) -> Result<OwnedEntry, BadFormat> {
-    let len_bytes = reader.number()?;
-    let mut loader = BitmapLoader::new(len_bytes).ok_or_else(|| reader.bad("a bitmap that is too long"))?;
-    let string = reader.string_head()?;
-    reader.long_body(string, &mut |part| loader.push(part))?;
-    let bitmap = loader.finish().ok_or_else(|| reader.bad("a malformed roaring bitmap"))?;
-    Ok(build::module_entry(head, Type::Bitmap, Box::new(bitmap)))
 }
 
 /// Reads a field's name and value into `buffer`. Returns the length of the name, and the field's expiry.
