@@ -456,7 +456,7 @@ fn admin(lab: &Lab, node: u16, line: &str) -> String {
 }
 
 #[track_caller]
-fn await_roles(lab: &Lab, nodes: Range<u16>, masters: Range<u16>) {
+pub(super) fn await_roles(lab: &Lab, nodes: Range<u16>, masters: Range<u16>) {
     for node in nodes {
         lab.ok(&format!("ping @{node} -a hunter2 --ready --wait 60"));
         assert_eq!(admin(lab, node, "ROLE").starts_with("master"), masters.contains(&node), "node {node}");

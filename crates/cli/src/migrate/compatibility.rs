@@ -328,7 +328,9 @@ async fn used_commands(migration: &Migration<'_>, master: &Node) -> Result<Vec<F
         let command = name.trim_start_matches("cmdstat_").to_lowercase();
         // These commands are optional, because servers, client libraries and this tool send them automatically.
         let is_optional = command.contains('_') && command.contains("ft.") || command.starts_with("client|");
-        if is_optional || counters.starts_with("calls=0,") || migration.arguments.skips(&command) {
+        // A former replica has counted these commands of its master. No server lists them; `count_types` finds bitmaps.
+        let is_propagated = matches!(command.as_str(), "bitconvert" | "bitroarop");
+        if is_optional || is_propagated || counters.starts_with("calls=0,") || migration.arguments.skips(&command) {
             continue;
         }
         commands.push(command);
