@@ -96,6 +96,14 @@ fn a_configuration_with_every_bundled_module_starts_with_warnings() {
 }
 
 #[test]
+fn a_configuration_with_the_json_module_of_valkeys_rpm_package_starts() {
+    with_file("valkey.conf", b"loadmodule /usr/lib64/valkey/modules/json.so\n", |dir| {
+        let server = Server::start(RUSSET, &[&format!("{dir}/valkey.conf")]);
+        assert_eq!(redis::cmd("JSON.SET").arg(&["document", "$", "1"]).exec(&mut connect(&server)), Ok(()));
+    });
+}
+
+#[test]
 fn a_configuration_of_redis_stack_starts_and_names_the_missing_modules() {
     let lines = b"loadmodule lib/rediscompat.so\n\
         loadmodule lib/redisearch.so MAXSEARCHRESULTS 10000 MAXAGGREGATERESULTS 10000\n\

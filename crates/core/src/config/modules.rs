@@ -13,7 +13,7 @@ pub struct BuiltInModule {
 
 /// The built-in modules other than `timeseries`.
 pub const BUILT_IN_MODULES: [BuiltInModule; 5] = [
-    BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
+    BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so", "json.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
     BuiltInModule { name: "search", version: 80_000, files: &["redisearch.so", "libsearch.so"] },
     TIME_SERIES,

@@ -55,18 +55,10 @@ fn add_complement(result: &mut Bitmap, source: &Bits<'_>) {
     for index in 0..len_bits.div_ceil(BLOCK_BITS) {
         let first = index * BLOCK_BITS;
         let last = len_bits.min(first + BLOCK_BITS) - 1;
-        let block = match source {
-            Bits::Native(bitmap) if !bitmap.block(index).is_some_and(Block::has_bitsets) => {
-                bitmap.complement_of_block(first..last + 1)
-            }
-            _ => {
-                let mut bits = RoaringBitmap::new();
-                bits.insert_range(first as u32..=last as u32);
-                bits -= &*roaring_at(source, index);
-                Block::from_roaring(bits)
-            }
-        };
-        if let Some(block) = block {
+        let mut bits = RoaringBitmap::new();
+        bits.insert_range(first as u32..=last as u32);
+        bits -= &*roaring_at(source, index);
+        if let Some(block) = Block::from_roaring(bits) {
             result.add_block(index, block);
         }
     }

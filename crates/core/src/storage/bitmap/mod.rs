@@ -106,14 +106,9 @@ impl Bitmap {
 
     /// The offsets of the clear bits in a range, in ascending order.
     pub fn zeros(&self, bits: Range<u64>) -> impl Iterator<Item = u64> {
-        self.gaps(bits).flatten()
-    }
-
-    /// The ranges before, between and after the `runs`. The first and the last may be empty.
-    fn gaps(&self, bits: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let mut gap_start = bits.start;
         let end = bits.end..bits.end;
-        self.runs(bits).chain([end]).map(move |run| std::mem::replace(&mut gap_start, run.end)..run.start)
+        self.runs(bits).chain([end]).flat_map(move |run| std::mem::replace(&mut gap_start, run.end)..run.start)
     }
 
     /// Passes the equivalent string to `visit`, in chunks.
@@ -139,11 +134,6 @@ impl Bitmap {
 
     pub(crate) fn block(&self, index: u64) -> Option<&Block> {
         self.blocks.get(&index)
-    }
-
-    /// The block of the clear bits in a range within one block. The time is proportional to the number of their runs.
-    pub(crate) fn complement_of_block(&self, bits: Range<u64>) -> Option<Block> {
-        portable::block_of_runs(self.gaps(bits))
     }
 
     /// The least index of a block that is at least `index`.
