@@ -109,13 +109,6 @@ impl Block {
         }
     }
 
-    pub(crate) fn has_bitsets(&self) -> bool {
-        match self {
-            Block::Sparse(_) => false,
-            Block::Roaring(containers) => containers.bits.statistics().n_bitset_containers > 0,
-        }
-    }
-
     /// The greatest value.
     pub(super) fn last(&self) -> Option<u32> {
         match self {

@@ -10,7 +10,6 @@
 //! module regroups them between blocks and buckets, so that no serialized copy of a whole bitmap is needed.
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
 use roaring::RoaringBitmap;
 
@@ -239,38 +238,6 @@ impl BitmapLoader {
         self.block_bodies.clear();
         Ok(())
     }
-}
-
-/// The block whose set bits are these ascending runs, which are within one block and are not adjacent. The crate has no
-/// other constructor that allocates each container only once.
-pub(super) fn block_of_runs(runs: impl Iterator<Item = Range<u64>>) -> Option<Block> {
-    const RUN_BYTES: u32 = 4;
-    let mut containers: Vec<Container> = Vec::new();
-    let mut bodies = Vec::with_capacity(SMALL_BYTES);
-    for Range { mut start, end } in runs {
-        while start < end {
-            let key = (start / CONTAINER_BITS) as u16;
-            let piece_end = end.min((start + 1).next_multiple_of(CONTAINER_BITS));
-            let last_rank = (piece_end - start - 1) as u16;
-            if let Some(container) = containers.last_mut()
-                && container.key == key
-            {
-                // A body begins with its number of runs.
-                let body_start = bodies.len() - container.body_bytes as usize;
-                container.last_rank += last_rank + 1;
-                container.body_bytes += RUN_BYTES;
-                let run_count = (container.body_bytes / RUN_BYTES) as u16;
-                bodies[body_start..body_start + 2].copy_from_slice(&run_count.to_le_bytes());
-            } else {
-                containers.push(Container { key, last_rank, is_run: true, body_bytes: 2 + RUN_BYTES });
-                bodies.extend_from_slice(&1u16.to_le_bytes());
-            }
-            bodies.extend_from_slice(&(start as u16).to_le_bytes());
-            bodies.extend_from_slice(&last_rank.to_le_bytes());
-            start = piece_end;
-        }
-    }
-    read_roaring(&containers, &bodies)
 }
 
 /// The block of these array containers. None if its values do not ascend.
