@@ -297,7 +297,7 @@ const EDGES: &[Line] = &[
     ),
 ];
 
-const PATH_HASHES: &[Line] = &[
+pub const PATH_HASHES: &[Line] = &[
     (
         Exact,
         "PHSET [{tree}|{tree}|{hash}] {path} [|FNX|FXX] FIELDS \
@@ -337,6 +337,55 @@ const BLESSINGS: &[Line] = &[(Exact, "BLESS [SET|CLEAR] {any} NO-EVICT"), (Exact
 const ZSET_MOVES: &[Line] = &[
     (Exact, "ZMOVE {zset} [{zset}|{zset}|{any}] [MIN|MAX|BYSCORE {bound} {bound}] [|COUNT {index}]"),
     (Exact, "ZMOVEMEMBER {zset} {zset} [||NX|XX] MEMBERS [2|2|{index}] {member} {member} [||NX|XX]"),
+];
+
+/// Commands that Redis 8.4 or Valkey 9.0 and their successors have added, in the forms that both servers accept.
+const SHARED_ADDITIONS: &[Line] = &[
+    (Exact, "SET {str} {val} [IFEQ|IFNE] {val} [|GET] [|KEEPTTL|PXAT {atms}]"),
+    (Exact, "DELEX {str} [|IFEQ {val}|IFNE {val}]"),
+    (Exact, "DELIFEQ {str} {val}"),
+    (Exact, "MSETEX [2|2|{index}] {str} {val} {str} {val} [|NX|XX] [|KEEPTTL|EXAT {at}|PXAT {atms}]"),
+    (
+        Exact,
+        "INCREX {str} [|BYINT {int}|BYFLOAT {float}] [|SATURATE] [|LBOUND {index}] [|UBOUND {trimlen}] \
+         [|PERSIST|EXAT {at}|PXAT {atms}] [||ENX]",
+    ),
+    (Exact, "[HEXPIRE|HPEXPIRE] {hash} [0|-1|x] [|NX|XX|GT|LT] FIELDS 1 {member}"),
+    (Shape, "[HTTL|HPTTL] {hash} FIELDS 2 {member} {member}"),
+];
+
+/// The commands and options that only Redis has, as of 8.12.
+const REDIS_ADDITIONS: &[Line] = &[
+    (Exact, "DIGEST [{str}|{any}]"),
+    // With GET, Redis replies twice to a malformed digest.
+    (Exact, "SET {str} {val} [IFDEQ|IFDNE] [{digest}|{digest} GET|x]"),
+    (Exact, "DELEX {str} [IFDEQ|IFDNE] [{digest}|{digest}|x]"),
+    (Exact, "LMOVEM {list} {list} [LEFT|RIGHT] [LEFT|RIGHT] [|[COUNT|EXACTLY] {index} [OBO|BULK]]"),
+    (Exact, "SDIFFCARD [2|2|{index}] {set} {set} [|LIMIT {index}]"),
+    (Exact, "SUNIONCARD [2|2|{index}] {set} {set} [|APPROX] [|LIMIT {index}]"),
+    (Exact, "[ZUNION|ZINTER] 2 {zset} {zset} [|WEIGHTS 2 3] AGGREGATE [SUM|COUNT] WITHSCORES"),
+    (Exact, "[ZUNIONSTORE|ZINTERSTORE] {zset} 2 {zset} {zset} [|WEIGHTS 2 3] AGGREGATE [SUM|COUNT]"),
+    (Exact, "XADD {stream} [KEEPREF|DELREF] MAXLEN {trimlen} {nextid} f {val}"),
+    (Exact, "XREAD [|COUNT {small}] [|MAXCOUNT {index}] [|MAXSIZE [1|100|300|x]] STREAMS {stream} {stream} 0 {sid}"),
+    (Exact, "XREADGROUP GROUP g c [|MAXCOUNT {index}] [|MAXSIZE [1|100|300]] STREAMS {stream} {stream} [>|0] >"),
+    (Exact, "XREADGROUP GROUP g [c|d] COUNT {small} CLAIM [9000000000000|x|-1] STREAMS {stream} >"),
+    (Exact, "XNACK {stream} [g|h] [SILENT|FAIL|FATAL] IDS [2|2|{index}] {sid} {sid} [|RETRYCOUNT {index}] [|FORCE]"),
+    (Exact, "XCFGSET {stream} [|IDMP-DURATION [86400|0|x]] [|IDMP-MAXSIZE {index}]"),
+    (Exact, "XIDMPRECORD {stream} p{small} i{small} {sid}"),
+    (Exact, "BLESS SCAN x NO-EVICT [|COUNT {index}]"),
+    (Exact, "[SEXPIRE|SPEXPIRE] {set} 0 [NX|XX|GT|LT] MEMBERS 1 {small}"),
+];
+
+/// The options that only Valkey has, as of 9.2.
+pub const VALKEY_ADDITIONS: &[Line] = &[
+    (Exact, "INCREX {str} [NX|XX] [|BYINT {int}|BYFLOAT {float}] [|PXAT {atms}]"),
+    (Exact, "MOVE {any} [0|{nokey}|1] REPLACE"),
+    (Exact, "SISMEMBER [{set}|{nokey}] {member} XX"),
+    (Exact, "[ZRANGE|ZREVRANGE] [{zset}|{nokey}] {index} {index} [|WITHSCORES] XX"),
+    (Exact, "[ZRANGEBYSCORE|ZREVRANGEBYSCORE] [{zset}|{nokey}] {bound} {bound} XX [|LIMIT {small} {index}]"),
+    (Exact, "[ZRANGEBYLEX|ZREVRANGEBYLEX] [{lexset}|{nokey}] {lex} {lex} XX"),
+    (Exact, "GEOSEARCH {geo} BYPOLYGON [3|3|{index}] {lon} {lat} {lon} {lat} {lon} {lat} ASC [|COUNT 2] [|WITHHASH]"),
+    (Shape, "PHPREFIXES {tree} {path} WITHVALUES [|LENGTHS] [|COUNT {index}]"),
 ];
 
 const FAMILIES: &[&[Line]] = &[
@@ -379,12 +428,25 @@ pub struct Generator {
 impl Generator {
     /// All commands on data. Leaves out what the reference server does not know.
     pub fn new(rng: Rng, reference: &mut Conn) -> Generator {
-        Generator::of(rng, reference, FAMILIES.iter().copied())
+        Generator::with(rng, reference, &[])
     }
 
     /// The same with further families.
     pub fn with(rng: Rng, reference: &mut Conn, further: &[&'static [Line]]) -> Generator {
-        Generator::of(rng, reference, FAMILIES.iter().chain(further).copied())
+        let mut families = [FAMILIES, further].concat();
+        // A server does not reveal its options, so a command of the same release stands for them.
+        let has_redis_8_12 = has_command(reference, "BLESS");
+        let has_valkey_9_2 = has_command(reference, "PHSET");
+        if has_redis_8_12 || has_valkey_9_2 {
+            families.push(SHARED_ADDITIONS);
+        }
+        if has_redis_8_12 {
+            families.push(REDIS_ADDITIONS);
+        }
+        if has_valkey_9_2 {
+            families.push(VALKEY_ADDITIONS);
+        }
+        Generator::of(rng, reference, families.into_iter())
     }
 
     /// These families only.
@@ -512,6 +574,8 @@ impl Generator {
                 format!("{}-{}", id / 3, id % 3 + 1).into_bytes()
             }
             "openid" => [b"(".to_vec(), self.random("sid")].concat(),
+            // The digests of the values `a` and `abc`.
+            "digest" => self.pick(&["e6c632b61e964e1f", "78af5f94892f3950"]).as_bytes().to_vec(),
             "trimlen" => (n % 40).to_string().into_bytes(),
             "nokey" => b"absent".to_vec(),
             "any" => {

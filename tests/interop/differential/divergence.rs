@@ -55,6 +55,10 @@ const REWRITTEN: &[Line] = &[
     (Shape, "APPEND huge {val}"),
     (Shape, "DEL huge [|auto]"),
     (Shape, "[MULTI|EXEC|EXEC|EXEC]"),
+    (Shape, "BLMOVEM {list} {list} LEFT RIGHT 0.001 [COUNT|EXACTLY] {small} [OBO|BULK]"),
+    (Shape, "XADD auto [IDMP p i{trimlen}|IDMPAUTO p] * f {val}"),
+    (Shape, "EXEC [IFEQ {str} {val}|IFNE {str} {val}|NX {any}|XX {any}]"),
+    (Shape, "CONFIG SET bitmap-default-roaring [yes|no]"),
 ];
 
 /// Commands of Russet that are propagated as SET and DEL.
@@ -219,12 +223,12 @@ fn contents(conn: &mut Conn) -> BTreeMap<String, String> {
 }
 
 /// The requests that read a value. A digest omits pending entries, and in Valkey the TTLs of fields. Redis's digest of
-/// an array visits every index, and that of a set with expiring members differs from Russet's.
+/// an array visits every index.
 fn probes(type_: &str) -> &'static [&'static str] {
     match type_ {
         "+array" => &["ARSCAN {} 0 18446744073709551614", "ARNEXT {}"],
         "+hash" => &["HGETALL {}", "HPEXPIRETIME {} FIELDS 10 m0 m1 m2 m3 m4 m5 m6 m7 m8 m9"],
-        "+set" => &["SMEMBERS {}"],
+        "+set" => &["SMEMBERS {}", "DEBUG DIGEST-VALUE {}"],
         "+stream" => &["DEBUG DIGEST-VALUE {}", "XPENDING {} g", "XPENDING {} h"],
         "+zset" => &["ZRANGE {} 0 -1 WITHSCORES"],
         _ => &["DEBUG DIGEST-VALUE {}"],

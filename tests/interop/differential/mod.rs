@@ -11,6 +11,7 @@ mod redis_8_10;
 mod scripts;
 mod sessions;
 mod users;
+mod valkey_9_2;
 
 use crate::client::{Conn, Reply, show_request};
 use crate::server::Server;
@@ -33,6 +34,29 @@ const ALLOWED: &[Allowance] = &[
         "ZMOVE",
         |_, got, wanted| got.show() == "-ERR syntax error" && wanted.show().contains("wrong number of arguments"),
         "a missing bound of BYSCORE is a syntax error",
+    ),
+    (
+        "INCREX",
+        |argv, got, wanted| {
+            let has_enx = argv.iter().any(|arg| arg == b"ENX");
+            has_enx && got.show().starts_with("-ERR") && wanted.show().starts_with("-ERR Increment is not")
+        },
+        "of a misplaced ENX and a malformed increment, Russet reports the first and Redis the second",
+    ),
+    (
+        "SPEXPIREAT",
+        |_, got, wanted| {
+            got.show() == "-ERR Multiple condition flags specified"
+                && wanted.show().starts_with("-ERR unknown argument")
+        },
+        "of two conditions and an unknown argument, Russet reports the first and Redis the second",
+    ),
+    (
+        "SISMEMBER",
+        |argv, got, wanted| {
+            argv.len() > 3 && got.show().contains("wrong number") && wanted.show() == "-ERR syntax error"
+        },
+        "a superfluous argument has the error of Redis, not that of Valkey",
     ),
     ("BITCOUNT", |argv, _, _| argv.len() == 3, "a start without an end is accepted, as in Valkey"),
     (
