@@ -111,17 +111,20 @@ fn the_commands_that_a_former_replica_has_replayed_cause_no_warning() {
 /// Moves three masters and three replicas of `program`. The data use those types of `EVERY_TYPE` that it has.
 fn move_and_return(program: &str) {
     const DIRECTIVES: &str = "cluster-enabled yes\nenable-debug-command yes\n";
-    let mut lab = Lab::new();
-    start(&mut lab, 12..13, program, "");
-    let has_directive = |name| !lab.call::<Vec<String>>(12, &format!("CONFIG GET {name}")).is_empty();
+    let mut standalone = Lab::new();
+    start(&mut standalone, 0..1, program, "");
+    let has_directive = |name| !standalone.call::<Vec<String>>(0, &format!("CONFIG GET {name}")).is_empty();
     let mut directives = DIRECTIVES.to_owned();
     for (name, value) in [("cluster-bus-port-protected-mode", "no"), ("bitmap-default-roaring", "yes")] {
         if has_directive(name) {
             directives += &format!("{name} {value}\n");
         }
     }
-    let writes = known_commands(&lab, 12, EVERY_TYPE);
-    let reads = known_commands(&lab, 12, READS);
+    let writes = known_commands(&standalone, EVERY_TYPE);
+    let reads = known_commands(&standalone, READS);
+    drop(standalone);
+
+    let mut lab = Lab::new();
     start(&mut lab, 0..6, program, &directives);
     start(&mut lab, 6..12, RUSSET, DIRECTIVES);
     lab.ok("cluster create @0 @1 @2 @3 @4 @5 --replicas 1 --yes");
@@ -140,11 +143,11 @@ fn move_and_return(program: &str) {
     assert_eq!(call_on_masters(&lab, 0, "new", &reads), new);
 }
 
-/// Those of `lines` whose command the node has.
-fn known_commands(lab: &Lab, node: u16, lines: &[&'static str]) -> Vec<&'static str> {
+/// Those of `lines` whose command the first node has.
+fn known_commands(lab: &Lab, lines: &[&'static str]) -> Vec<&'static str> {
     let is_known = |line: &&str| {
         let name = line.split(' ').next().unwrap_or_default();
-        lab.call::<Vec<Value>>(node, &format!("COMMAND INFO {name}")) != [Value::Nil]
+        lab.call::<Vec<Value>>(0, &format!("COMMAND INFO {name}")) != [Value::Nil]
     };
     lines.iter().copied().filter(is_known).collect()
 }
