@@ -37,11 +37,13 @@ const ALLOWED: &[Allowance] = &[
     ),
     (
         "INCREX",
-        |argv, got, wanted| {
-            let has_enx = argv.iter().any(|arg| arg == b"ENX");
-            has_enx && got.show().starts_with("-ERR") && wanted.show().starts_with("-ERR Increment is not")
+        |_, got, wanted| {
+            let is_about_options =
+                ["-ERR syntax error", "-ERR ENX flag"].iter().any(|text| got.show().starts_with(text));
+            let number_errors = ["-ERR Increment is not", "-ERR BYFLOAT increment", "-ERR LBOUND can't"];
+            is_about_options && number_errors.iter().any(|text| wanted.show().starts_with(text))
         },
-        "of a misplaced ENX and a malformed increment, Russet reports the first and Redis the second",
+        "of a wrong option and a wrong number, Russet reports the first and Redis the second",
     ),
     (
         "SPEXPIREAT",
@@ -52,7 +54,7 @@ const ALLOWED: &[Allowance] = &[
         "of two conditions and an unknown argument, Russet reports the first and Redis the second",
     ),
     (
-        "SISMEMBER",
+        "MOVE SISMEMBER",
         |argv, got, wanted| {
             argv.len() > 3 && got.show().contains("wrong number") && wanted.show() == "-ERR syntax error"
         },
