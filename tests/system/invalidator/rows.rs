@@ -155,7 +155,7 @@ fn a_lost_read_replica_holds_the_checkpoints_but_no_deletion_or_purge() {
 
 #[test]
 fn a_second_deletion_repairs_a_late_plain_fill() {
-    let Some(scene) = Scene::new(ITEMS, &format!("delete_again_after_ms = 3000\n{ITEM_RULE}")) else { return };
+    let Some(scene) = Scene::new(ITEMS, &format!("delete_again_after_ms = 5000\n{ITEM_RULE}")) else { return };
     let _running = scene.setup.start();
     scene.fill(&["item:1"]);
     scene.database.ask("UPDATE items SET version = 1 WHERE id = 1");

@@ -233,7 +233,7 @@ impl Shared {
                 Ok(mut replica) => {
                     let Err(error) = self.poll_replica(index, &mut replica).await;
                     // After a crash, a standby serves reads before it has replayed all that it had.
-                    if replica.is_standby {
+                    if replica.is_standby && error.is_connection_failure() {
                         self.driver.handle(|engine, now| engine.handle_purge_request(now, Cause::ReplicaLost));
                     }
                     error
