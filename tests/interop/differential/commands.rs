@@ -207,7 +207,8 @@ const STREAMS: &[Line] = &[
     (Exact, "XDELEX {stream} [|KEEPREF|DELREF|ACKED] IDS 2 {sid} {sid}"),
     (Exact, "XTRIM {stream} [MAXLEN|MAXLEN ~|MAXLEN =] {trimlen} [||LIMIT {small}|KEEPREF]"),
     (Exact, "XTRIM {stream} [MINID|MINID ~] {sid} [||LIMIT {small}]"),
-    (Exact, "XTRIM {stream} [MAXLEN {trimlen}|MINID {sid}] [KEEPREF|DELREF|ACKED]"),
+    (Exact, "XTRIM {stream} [MAXLEN {trimlen} KEEPREF|MAXLEN {trimlen} DELREF]"),
+    (Exact, "XTRIM {stream} MINID {sid} [KEEPREF|DELREF|ACKED]"),
     (Exact, "XSETID {stream} {sid} [||ENTRIESADDED {small} MAXDELETEDID {sid}]"),
     (Exact, "XREAD [|COUNT {small}] STREAMS {stream} {stream} [0|$|+|{sid}] [0|+|{sid}]"),
     (Exact, "XGROUP CREATE {stream} [g|h] [0|$|{sid}] [||MKSTREAM|ENTRIESREAD {index}]"),
@@ -356,6 +357,8 @@ const SHARED_ADDITIONS: &[Line] = &[
 
 /// The commands and options that only Redis has, as of 8.12.
 const REDIS_ADDITIONS: &[Line] = &[
+    // Earlier releases stop at the end of a node.
+    (Exact, "XTRIM {stream} MAXLEN {trimlen} ACKED"),
     (Exact, "DIGEST [{str}|{any}]"),
     // With GET, Redis replies twice to a malformed digest.
     (Exact, "SET {str} {val} [IFDEQ|IFDNE] [{digest}|{digest} GET|x]"),

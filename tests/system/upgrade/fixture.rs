@@ -57,6 +57,9 @@ pub fn start_and_verify(lab: &mut Lab) {
 pub fn verify(lab: &Lab) {
     let replies = fs::read_to_string(lab.dir.join("replies.tsv")).expect("the recorded replies");
     assert!(!replies.is_empty());
+    // Up to 0.9.0, the digest of a set's expiring member differed from Redis's. These two describe the same data.
+    let replies =
+        replies.replace("bc78a88c1d67bb9c48c1b94ef58d8cea738ac59b", "1b1499e57e4ae114e45ff13a439ef6b9a50ecad6");
     for line in replies.lines() {
         let [node, request, expected] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("malformed: {line}") };
         // A cluster forms, and indexes are rebuilt, after the nodes have started.

@@ -13,6 +13,12 @@ fn the_last_evictable_keys_are_found_before_writes_are_refused() {
         execute(&mut conn, (0..3).map(|n| format!("SET large:{n} {value} EX 9999")));
         let data = conn.info("used_memory") - conn.info("mem_not_counted_for_evict");
         conn.ask_inline(&format!("CONFIG SET maxmemory {}", data - 500_000));
+        wait_until(policy, || {
+            assert_eq!(conn.ask_inline("SET 0 v KEEPTTL"), "+OK", "{policy}");
+            conn.ask_inline("DBSIZE") == ":100000"
+        });
+        // Blessed keys may exceed the limit only by a quarter.
+        conn.ask_inline(&format!("CONFIG SET maxmemory {}", data / 2));
         wait_until("writes are refused", || conn.ask_inline("SET 0 v KEEPTTL").starts_with("-OOM"));
         assert_eq!(conn.ask_inline("DBSIZE"), ":100000", "{policy}");
     }

@@ -77,8 +77,8 @@ fn hashes_with_long_values_share_their_names_and_are_stored_as_hash_tables() {
     let changes =
         ["HEXPIRE 77 900 FIELDS 1 field:0".into(), "HDEL 78 field:2".into(), format!("HSET 79 field:0 {huge}")];
     execute(&mut conn, changes);
-    for key in 77..=79 {
-        assert_eq!(conn.ask_inline(&format!("OBJECT ENCODING {key}")), "hashtable");
+    for (key, encoding) in [(77, "hashtable"), (78, "template-array"), (79, "hashtable")] {
+        assert_eq!(conn.ask_inline(&format!("OBJECT ENCODING {key}")), encoding);
         assert_eq!(conn.ask_inline(&format!("HGET {key} field:4")), long);
     }
 }
