@@ -194,6 +194,7 @@ impl Machine {
             assert!(output.status.success(), "{output:?}");
             let restarted = std::fs::read_to_string(self.0.0.join("restarted")).expect("the mock's log");
             let mut restarted: Vec<&str> = restarted.split_whitespace().collect();
+            assert_eq!(restarted.pop(), Some("russet-invalidator.service"));
             assert_eq!(restarted.pop(), Some("russet-relay.service"));
             restarted.sort_by_key(|unit| unit.len());
             assert_eq!(restarted, expected, "{output:?}");
