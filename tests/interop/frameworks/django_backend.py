@@ -68,9 +68,10 @@ def intercept(before: Callable[[tuple[Any, ...]], None]) -> Iterator[None]:
 
 @contextmanager
 def full_server() -> Iterator[None]:
-    server().config_set("maxmemory-policy", "noeviction", "maxmemory", 1)
+    nodes = {"target_nodes": "primaries"} if isinstance(server(), redis.RedisCluster) else {}
+    server().config_set("maxmemory-policy", "noeviction", "maxmemory", 1, **nodes)
     yield
-    server().config_set("maxmemory", 0)
+    server().config_set("maxmemory", 0, **nodes)
 
 
 def is_leased(key: str) -> bool:

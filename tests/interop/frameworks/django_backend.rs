@@ -43,7 +43,7 @@ fn sentinel_works_through_a_failover() {
     let mut master = Server::start(RUSSET, &["--repl-diskless-sync-delay", "0"]);
     let master_port = master.port().to_string();
     let replica = Server::start(RUSSET, &["--replicaof", "127.0.0.1", &master_port]);
-    wait_until("the replica is in sync", || Conn::to(&replica).ask_inline("ROLE").contains("connected"));
+    wait_until("the replica is in sync", || Conn::to(&replica).ask_inline("INFO replication").contains("status:up"));
     let config = master.dir().join("sentinel.conf");
     let lines = format!(
         "sentinel monitor mymaster 127.0.0.1 {master_port} 1\nsentinel down-after-milliseconds mymaster 3000\n"
@@ -55,7 +55,7 @@ fn sentinel_works_through_a_failover() {
 
     master.process.kill();
     application.run_round();
-    assert!(Conn::to(&replica).ask_inline("ROLE").contains("master"));
+    assert!(Conn::to(&replica).ask_inline("INFO replication").contains("role:master"));
     application.finish();
 }
 
