@@ -14,7 +14,7 @@ import tempfile
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -63,7 +63,7 @@ def run(args: Namespace) -> None:
     ):
         directory = Path(name)
         database.ask(SCHEMA)
-        starters = [
+        starters: list[Callable[[], AbstractContextManager[Consumer]]] = [
             lambda: invalidator(args.program, database, server, directory),
             lambda: receiver(database),
             lambda: debezium(args.debezium, database, directory),
