@@ -56,7 +56,7 @@ struct RuleBasis {
     schema: Digest,
 }
 
-/// What the checkpoints of all masters prove together.
+/// The position that all masters have reached, and the rules to which it does not apply.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Coverage {
     pub lowest: Sample,

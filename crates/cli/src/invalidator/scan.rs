@@ -25,7 +25,7 @@ pub(super) struct RuleCensus {
     pub(super) matches: Vec<u64>,
     /// The keys under the rule's prefixes that match no template of any rule.
     pub(super) other_count: u64,
-    /// One for each shape, so that many keys of one kind do not hide a few of another.
+    /// An example of each shape, so that many keys of one kind do not hide a few of another.
     other_examples: BTreeMap<Vec<u8>, String>,
     /// May the user's permissions hide keys under the prefixes?
     pub(super) is_filtered: bool,

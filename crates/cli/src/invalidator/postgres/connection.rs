@@ -1,4 +1,4 @@
-//! One connection in PostgreSQL's wire protocol, with simple queries. Every wait for the server has a timeout.
+//! A connection in PostgreSQL's wire protocol, with simple queries. Reads and writes have a timeout.
 
 use std::io;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const COPY_BOTH_RESPONSE: u8 = b'W';
 /// The values of a row, in their text form.
 pub(crate) type Row = Vec<Option<String>>;
 
-/// It must be dropped after a failure of the kind `Connection`, or after a cancelled call.
+/// A connection must be dropped after a failure of the kind `Connection`, or after a cancelled call.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     pub(crate) host: Host,

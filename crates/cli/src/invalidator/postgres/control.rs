@@ -21,7 +21,7 @@ pub(crate) struct Control {
     rule_count: usize,
 }
 
-/// One reading of everything that the invalidator watches, in this order.
+/// The database's state as the invalidator watches it. The fields are read in this order.
 pub(crate) struct Probe {
     pub(crate) snapshot: Snapshot,
     pub(crate) sample: Sample,

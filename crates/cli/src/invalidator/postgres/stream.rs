@@ -1,4 +1,4 @@
-//! One replication stream, with the tasks that read it, confirm positions, and watch the read replicas.
+//! A replication stream, with the tasks that read it, confirm positions, and watch the read replicas.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -40,7 +40,7 @@ const BATCH_BYTES: usize = 64 << 10;
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 const SETTLING_NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Dropping it closes the stream.
+/// Dropping the reader closes the stream.
 pub(super) struct Reader {
     shared: Rc<Shared>,
     _tasks: Vec<Task<()>>,
