@@ -72,6 +72,13 @@ def sentinel() -> None:
         addresses, options = [(release.pods[name].host, 26379) for name in sentinels], release.options | APPLICATION
         return redis.Sentinel(addresses, sentinel_kwargs=options, **options).master_for("mymaster")
 
+    def kill_replica_behind_master() -> None:
+        """A crashed master whose file is behind that of its replica would rightly be replaced."""
+        release.pods.pop("cache-0").kill()
+        pipeline = release.admin("cache-1").pipeline(transaction=False)
+        _, synced = pipeline.incr("shop:crashes").execute_command("WAITAOF", 1, 0, 0).execute()
+        assert synced == [1, 0]
+
     for name in sentinels:
         release.admin(name).execute_command("SENTINEL", "DEBUG", "INFO-PERIOD", 200, "PUBLISH-PERIOD", 200)
     wait_until(lambda: is_settled("cache-0"))
@@ -101,6 +108,7 @@ def sentinel() -> None:
     back_up_and_restore(release, sentinels[0])
 
     print("The roles survive a restart of everything, in which a sentinel loses its volume.")
+    kill_replica_behind_master()
     for pod in release.pods.values():
         pod.kill()
     release.pods[sentinels[0]].lose_volume()
@@ -110,6 +118,7 @@ def sentinel() -> None:
     wait_until(lambda: application().get("shop:a") == "kept")
 
     print("Volumes from another namespace form a group of their own, with the same master.")
+    kill_replica_behind_master()
     restart_as_if_restored(release, "sentinel.conf")
     assert [release.admin(name).sentinel_master("mymaster")["ip"] for name in sentinels] == [
         release.pods["cache-1"].host
