@@ -24,6 +24,7 @@ use russet_core::storage::stream::{
     ConsumerGroup, Deletion, NodeLimits as StreamLimits, References, Stream, StreamId, Threshold, Trim,
 };
 use russet_core::storage::table::Table;
+use russet_core::storage::template::HintScope;
 use russet_core::storage::vectors::{Quantization, Shape, VectorSet};
 use russet_core::storage::zset::Zset;
 use russet_core::storage::{
@@ -758,6 +759,7 @@ fn load_rdb(file: Vec<u8>, checksum: bool) {
         any_version: false,
         policy: Default::default(),
         keeps_all_notes: false,
+        template_hints: HintScope::All,
         now: UnixMillis(1_700_000_000_000),
     };
     let before = alloc::thread_balance();

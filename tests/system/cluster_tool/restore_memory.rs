@@ -286,6 +286,34 @@ fn imported_hashes_are_restored_with_their_templates() {
 }
 
 #[test]
+fn restored_hashes_keep_the_order_that_their_new_fields_had() {
+    let lab = source_and_target("");
+    let mut connection = lab.connect(SOURCE);
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("HIMPORT").arg(&["PREPARE", "fields", "x", "y"]);
+    pipeline.cmd("HIMPORT").arg(&["SET", "imported", "fields", "1", "2"]);
+    for row in 0..200 {
+        pipeline.cmd("HSET").arg(format!("ordinary:{row}")).arg(&["b", "1", "c", "2"]);
+    }
+    pipeline.exec(&mut connection).expect("the hashes");
+    // RESTORE gives a template to the ordinary hashes, so that the backup announces one.
+    for row in 0..200 {
+        let key = format!("ordinary:{row}");
+        let payload: Vec<u8> = redis::cmd("DUMP").arg(&key).query(&mut connection).expect("a payload");
+        redis::cmd("RESTORE").arg(&key).arg(0).arg(payload).arg("REPLACE").exec(&mut connection).expect("a hash");
+    }
+    assert_eq!(lab.call::<String>(SOURCE, "OBJECT ENCODING ordinary:199"), "template-listpack");
+    lab.ok(BACK_UP);
+    lab.ok(RESTORE);
+    for (key, expected) in [("ordinary:199", ["b", "c", "a"]), ("imported", ["a", "x", "y"])] {
+        for node in [SOURCE, TARGET] {
+            lab.call::<()>(node, &format!("HSET {key} a 0"));
+            assert_eq!(lab.call::<Vec<String>>(node, &format!("HKEYS {key}")), expected, "node {node}");
+        }
+    }
+}
+
+#[test]
 fn evictions_are_predicted_and_reported() {
     let lab = source_and_target("--maxmemory 8mb --maxmemory-policy allkeys-lru");
     lab.call::<()>(SOURCE, "DEBUG POPULATE 20000 key 1000");

@@ -14,6 +14,7 @@ use crate::persistence::convert;
 use crate::persistence::rdb::{BuildLimits, Item, RdbLoader, Reader};
 use crate::reactor::start::random_seed;
 use crate::search::catalog::Catalog;
+use crate::storage::template::HintScope;
 use russet_protocols::cluster::SlotSet;
 
 pub(crate) struct RdbFile {
@@ -30,20 +31,31 @@ impl RdbFile {
     /// Opens an RDB file. Reading advances `bar` by the number of bytes read.
     pub(crate) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
         let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
-        RdbFile::open_with_limits(path, slots, bar, BuildLimits::new(&Config::default(), seed))
+        RdbFile::open_with_limits(path, slots, bar, BuildLimits::new(&Config::default(), seed), HintScope::All)
     }
 
-    /// Like `open`, but values get the encodings that `limits` selects.
-    pub(super) fn open_with_limits(
+    /// Like `open`, but values get the encodings that RESTORE gives them under `limits`.
+    pub(super) fn open_for_restore(
         path: &Path,
         slots: &SlotSet,
         bar: &ProgressBar,
         limits: BuildLimits,
     ) -> Result<RdbFile> {
+        RdbFile::open_with_limits(path, slots, bar, limits, HintScope::Sticky)
+    }
+
+    fn open_with_limits(
+        path: &Path,
+        slots: &SlotSet,
+        bar: &ProgressBar,
+        limits: BuildLimits,
+        template_hints: HintScope,
+    ) -> Result<RdbFile> {
         let file = File::open(path).at(path)?;
         let size = file.metadata().at(path)?.len();
         let mut options = convert::load_options(HashSeed::new(limits.salt()), usize::from(u16::MAX), UnixMillis(0));
         options.limits = limits;
+        options.template_hints = template_hints;
         let loader = RdbLoader::new(Reader::of_stream(Box::new(bar.wrap_read(file)), Some(size)), options);
         Ok(RdbFile {
             path: path.to_owned(),

@@ -6,7 +6,7 @@
 /// Creates a hash with a sorted template (`storage::template::hint`).
 pub const TEMPLATE_HMSET: &[u8] = b"hMSET";
 
-/// Restores a hash with a sorted template.
+/// Restores a hash with a sticky template, as HIMPORT would create it.
 pub const TEMPLATE_RESTORE: &[u8] = b"rESTORE";
 
 /// Deletes a key whose slot has moved to another master, so a Russet replica omits the `del` notification. The replica

@@ -9,7 +9,7 @@
 mod hint;
 mod sweep;
 
-pub use hint::{TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};
+pub use hint::{HintScope, TEMPLATE_HINT_FIELD, TemplateHints, expect_templates};
 pub use sweep::free_unused_templates;
 
 use std::cmp::Ordering;

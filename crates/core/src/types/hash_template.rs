@@ -250,8 +250,9 @@ pub fn has_sorted_template(entry: EntryRef<'_>) -> bool {
     matches!(template_kind(entry), Some(TemplateKind::Sorted)) || has_sticky_template(entry)
 }
 
+/// Whether the entry is a hash whose template HIMPORT has used.
 #[inline]
-fn has_sticky_template(entry: EntryRef<'_>) -> bool {
+pub fn has_sticky_template(entry: EntryRef<'_>) -> bool {
     Template::of_entry(entry).is_some_and(|(template, _)| template.is_sticky())
 }
 

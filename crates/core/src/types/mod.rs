@@ -40,8 +40,8 @@ pub use geo::{LATITUDE_MAX, LONGITUDE_MAX, Point, Shape};
 pub use geo_circle::Circle;
 pub use geo_polygon::Polygon;
 pub use hash_template::{
-    TemplateRange, adopt_sticky_template, entry_with_template, has_sorted_template, import_template, is_table_template,
-    restore_template,
+    TemplateRange, adopt_sticky_template, entry_with_template, has_sorted_template, has_sticky_template,
+    import_template, is_table_template, restore_template,
 };
 pub use label_index::{LabelCursor, LabelIndex, LabelScan};
 pub use list_compression::compress_list;

@@ -10,6 +10,7 @@ use crate::base::{HashSeed, UnixMillis};
 use crate::config::Config;
 use crate::keyspace::{AccessPolicy, Keyspace, KeyspacePolicy, SnapshotSize, SnapshotStep};
 use crate::storage::Fidelity;
+use crate::storage::template::HintScope;
 
 use super::aof::{FileToLoad, Manifest, path_of};
 use super::rdb::encode::{Compression, Form};
@@ -68,6 +69,7 @@ pub fn load_options(seed: HashSeed, databases: usize, now: UnixMillis) -> LoadOp
         any_version: false,
         policy: KeyspacePolicy::default(),
         keeps_all_notes: true,
+        template_hints: HintScope::All,
         now,
     }
 }

@@ -11,6 +11,7 @@ use crate::persistence::aof::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::rdb::{BuildLimits, LoadError, LoadOptions, RdbLoader, Reader};
 use crate::persistence::{CompressingSource, LoadSource, LoadedFrom, Loading, LoadingState, RdbSource};
 use crate::state::Server;
+use crate::storage::template::HintScope;
 
 /// The options for decoding, from the configuration.
 pub fn load_options(server: &Server) -> LoadOptions {
@@ -25,6 +26,7 @@ pub fn load_options(server: &Server) -> LoadOptions {
         any_version: config.rdb_version_check == RdbVersionCheck::Relaxed,
         policy: server.keyspace.policy,
         keeps_all_notes: false,
+        template_hints: HintScope::All,
         now: server.now.unix(),
     }
 }

@@ -17,6 +17,7 @@ use crate::base::crc::crc64;
 use crate::base::sha::sha256_hex;
 use crate::cluster::backup::manifest;
 use crate::cluster::rdb_file::RdbFile;
+use crate::config::Config;
 use crate::key_filter::KeyFilter;
 use crate::output::{BYTES, bar};
 use crate::persistence::rdb::BuildLimits;
@@ -112,7 +113,7 @@ impl Source {
     /// Opens a file, whose values get the encodings that the target will give them.
     pub(super) fn open(&self, file: &SourceFile, layout: &Layout, bar: &ProgressBar) -> Result<RdbFile> {
         let limits = BuildLimits::new(&layout.encoding_config(), HashSeed::new(self.hash_seed()));
-        RdbFile::open_with_limits(&file.path, &file.slots, bar, limits)
+        RdbFile::open_for_restore(&file.path, &file.slots, bar, limits)
     }
 
     pub(super) fn selects(&self, entry: EntryRef<'_>) -> bool {
@@ -157,7 +158,9 @@ impl Source {
 
     /// Reads the index definitions that precede a file's keys.
     fn read_catalog(&mut self, file: &SourceFile) -> Result<()> {
-        let mut rdb = RdbFile::open(&file.path, &all_slots(), &ProgressBar::hidden())?;
+        // Templates are process-wide, so even this reader must ignore the hints that RESTORE cannot convey.
+        let limits = BuildLimits::new(&Config::default(), HashSeed::new(self.hash_seed()));
+        let mut rdb = RdbFile::open_for_restore(&file.path, &all_slots(), &ProgressBar::hidden(), limits)?;
         rdb.next_key()?;
         self.adopt_if_newer(rdb.catalog);
         Ok(())

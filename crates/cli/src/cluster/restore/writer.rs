@@ -23,7 +23,7 @@ use crate::resp::client::write_request;
 use crate::service::cluster::RESTORE_CLIENT_NAME;
 use crate::session::Session;
 use crate::storage::EntryRef;
-use crate::types::has_sorted_template;
+use crate::types::has_sticky_template;
 
 const BATCH_BYTES: usize = 64 << 10;
 const OK: &[u8] = b"+OK\r\n";
@@ -96,7 +96,7 @@ impl<'a> Writer<'a> {
         let key = entry.key();
         let expire_at = entry.expire_at().unwrap_or(0).to_string();
         self.batch.extend_from_slice(b"*6\r\n$7\r\n");
-        self.batch.extend_from_slice(if has_sorted_template(entry) { TEMPLATE_RESTORE } else { b"RESTORE" });
+        self.batch.extend_from_slice(if has_sticky_template(entry) { TEMPLATE_RESTORE } else { b"RESTORE" });
         // Writing to a Vec cannot fail.
         let _ = write!(self.batch, "\r\n${}\r\n", key.len());
         self.batch.extend_from_slice(key);

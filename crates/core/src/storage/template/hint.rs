@@ -43,12 +43,23 @@ impl TemplateHints {
     }
 }
 
+/// The templates whose hints a reader follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HintScope {
+    All,
+    /// Only sticky templates, because RESTORE cannot announce any other.
+    Sticky,
+}
+
 /// Makes the next hash of each shape in `hint` create its template. Malformed words are ignored.
-pub fn expect_templates(hint: &str, seed: HashSeed) {
+pub fn expect_templates(hint: &str, scope: HintScope, seed: HashSeed) {
     let mut known = lock();
     let known = known.get_or_insert_default();
     for word in hint.split(' ') {
         let sticky_digits = word.strip_prefix('s');
+        if scope == HintScope::Sticky && sticky_digits.is_none() {
+            continue;
+        }
         let Ok(names_hash) = u64::from_str_radix(sticky_digits.unwrap_or(word), 16) else { continue };
         // Even an existing template needs the count, because it may be freed before its next hash is loaded.
         if sticky_digits.is_none() {

@@ -9,7 +9,7 @@ use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy, LoadedKey};
 use crate::persistence::aof::CommandBatch;
 use crate::persistence::pinned;
 use crate::search::catalog::Catalog;
-use crate::storage::template::{TEMPLATE_HINT_FIELD, expect_templates};
+use crate::storage::template::{HintScope, TEMPLATE_HINT_FIELD, expect_templates};
 use crate::types::module;
 
 use super::build::{BuildLimits, Head};
@@ -142,6 +142,8 @@ pub struct LoadOptions {
     pub policy: KeyspacePolicy,
     /// Are LFU counters kept regardless of the policy, so that they can be written back unchanged?
     pub keeps_all_notes: bool,
+    /// Which of the file's hash templates are created at their first hash.
+    pub template_hints: HintScope,
     /// The time of loading.
     pub now: UnixMillis,
 }
@@ -588,7 +590,7 @@ impl<'a> RdbLoader<'a> {
                 log::notice(&format!("RDB age {} seconds", age.max(0)));
             }
             TEMPLATE_HINT_FIELD => {
-                expect_templates(&text, self.options.limits.seed());
+                expect_templates(&text, self.options.template_hints, self.options.limits.seed());
                 return;
             }
             b"used-mem" => {
