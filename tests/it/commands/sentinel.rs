@@ -116,7 +116,7 @@ fn global_sentinel_settings_are_read_and_set() {
     run(
         &mut node,
         "> SENTINEL CONFIG GET *
-         [resolve-hostnames no announce-hostnames no announce-ip \"\" announce-port 0 sentinel-user \"\" sentinel-pass \"\" loglevel notice]
+         [resolve-hostnames no announce-hostnames no announce-ip \"\" announce-port 0 sentinel-user \"\" sentinel-pass \"\" tls-verify-hostnames no loglevel notice]
          > SENTINEL CONFIG GET nosuch
          []
          > SENTINEL CONFIG GET ANNOUNCE-P* announce-port

@@ -69,3 +69,35 @@ fn sentinels_use_tls_if_replication_does() {
     }
     replica.until("it takes writes", |replica| replica.ask::<String>("SET key value").is_ok());
 }
+
+#[test]
+fn a_sentinel_verifies_the_name_in_a_certificate_if_asked_to() {
+    let certificate = Certificate::new();
+    let port = free_port();
+    let _master = Process::start(OURS, false, &certificate.lines(port, &[]));
+    let start = |host: &str, other_line: &str| {
+        let lines = [
+            "sentinel tls-verify-hostnames yes".to_owned(),
+            "sentinel resolve-hostnames yes".to_owned(),
+            format!("sentinel monitor mymaster {host} {port} 9"),
+            "sentinel down-after-milliseconds mymaster 1000".to_owned(),
+            other_line.to_owned(),
+        ];
+        Process::start(OURS, true, &certificate.lines(free_port(), &lines))
+    };
+    let knows_master = |sentinel: &Process| {
+        let fields = sentinel.ask::<std::collections::BTreeMap<String, String>>("SENTINEL MASTER mymaster");
+        fields.is_ok_and(|fields| !fields["runid"].is_empty())
+    };
+    for sentinel in [start("localhost", ""), start("127.0.0.1", "tls-expected-peer-name localhost")] {
+        sentinel.until("it accepts the certificate", knows_master);
+    }
+
+    let sentinel = start("127.0.0.1", "");
+    sentinel.until("it refuses the certificate", |sentinel| sentinel.has_info("sentinel", "status=sdown"));
+    assert!(!knows_master(&sentinel));
+    sentinel.ask::<()>("SENTINEL CONFIG SET tls-verify-hostnames no").expect("a setting");
+    sentinel.until("it accepts the certificate", knows_master);
+    let saved = std::fs::read_to_string(sentinel.dir.join("node.conf")).expect("the configuration");
+    assert!(saved.contains("sentinel tls-verify-hostnames no"), "{saved}");
+}

@@ -14,7 +14,7 @@ use crate::config::words::quote_if_needed;
 const PARALLEL_SYNCS: usize = 1;
 
 /// Global options with a single value. Those that SENTINEL CONFIG supports are parsed the same way.
-const GLOBALS: [&str; 8] = [
+const GLOBALS: [&str; 9] = [
     "myid",
     "deny-scripts-reconfig",
     "resolve-hostnames",
@@ -23,6 +23,7 @@ const GLOBALS: [&str; 8] = [
     "announce-port",
     "sentinel-user",
     "sentinel-pass",
+    "tls-verify-hostnames",
 ];
 
 /// Options of a master whose value is a number of milliseconds.
@@ -184,6 +185,7 @@ impl Sentinel {
         let settings = self.config_fields();
         let default = |name: &str| match name {
             "resolve-hostnames" | "announce-hostnames" => "no",
+            "tls-verify-hostnames" if self.settings.tls_verify_hostnames.is_none() => "no",
             "announce-port" => "0",
             _ => "",
         };

@@ -17,6 +17,8 @@ pub struct Settings {
     pub(crate) sentinel_pass: Vec<u8>,
     /// Can script paths be changed only in the configuration file?
     pub(crate) deny_scripts_reconfig: bool,
+    /// None unless it was set. An explicit `no` is saved too, because the default of Redis is `yes`.
+    pub(crate) tls_verify_hostnames: Option<bool>,
 }
 
 impl Default for Settings {
@@ -29,6 +31,7 @@ impl Default for Settings {
             sentinel_user: String::new(),
             sentinel_pass: Vec::new(),
             deny_scripts_reconfig: true,
+            tls_verify_hostnames: None,
         }
     }
 }
@@ -75,6 +78,11 @@ impl Sentinel {
         !self.settings.sentinel_pass.is_empty()
     }
 
+    /// `tls-verify-hostnames`: must the certificate of a server or sentinel have the address at which it is contacted?
+    pub fn verifies_hostnames(&self) -> bool {
+        self.settings.tls_verify_hostnames == Some(true)
+    }
+
     /// SENTINEL CONFIG GET: all parameters, in the order in which they are shown.
     pub fn config_fields(&self) -> Fields {
         let settings = &self.settings;
@@ -85,6 +93,7 @@ impl Sentinel {
             ("announce-port", settings.announce_port.to_string()),
             ("sentinel-user", settings.sentinel_user.clone()),
             ("sentinel-pass", String::from_utf8_lossy(&settings.sentinel_pass).into_owned()),
+            ("tls-verify-hostnames", yes_or_no(self.verifies_hostnames())),
         ]
     }
 
@@ -96,7 +105,7 @@ impl Sentinel {
         let is_right = match name.to_ascii_lowercase().as_str() {
             // Disabling resolution requires an IP address for every host, or the rewritten file could not be loaded.
             "resolve-hostnames" if parse_yes_or_no(value) == Some(false) => self.has_addresses(),
-            "resolve-hostnames" | "announce-hostnames" => parse_yes_or_no(value).is_some(),
+            "resolve-hostnames" | "announce-hostnames" | "tls-verify-hostnames" => parse_yes_or_no(value).is_some(),
             // The fields of a hello message are comma-separated.
             "announce-ip" => !value.bytes().any(|byte| byte == b',' || byte <= b' '),
             "announce-port" => value.parse::<u16>().is_ok(),
@@ -119,6 +128,7 @@ impl Sentinel {
         match name.to_ascii_lowercase().as_str() {
             "resolve-hostnames" => self.names.resolve_hostnames = parse_yes_or_no(value) == Some(true),
             "announce-hostnames" => self.names.announce_hostnames = parse_yes_or_no(value) == Some(true),
+            "tls-verify-hostnames" => settings.tls_verify_hostnames = parse_yes_or_no(value),
             "announce-ip" => value.clone_into(&mut settings.announce_ip),
             "announce-port" => settings.announce_port = value.parse().unwrap_or(0),
             "sentinel-user" => value.clone_into(&mut settings.sentinel_user),

@@ -181,7 +181,10 @@ impl MainLoop {
             if !is_tls {
                 return Ok(Socket::Tcp(stream));
             }
-            let client = self.tls_client.clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
+            let verifies_host =
+                self.node.server.sentinel.as_ref().is_some_and(|sentinel| sentinel.verifies_hostnames());
+            let client = if verifies_host { &self.tls_named_client } else { &self.tls_client };
+            let client = client.clone().ok_or_else(|| io::Error::other("TLS is not configured"))?;
             TlsStream::connect(stream, client, host).map(|stream| self.link_socket(stream)).map_err(io::Error::other)
         });
         let now = self.clock.mono_us();

@@ -85,6 +85,8 @@ pub(super) struct MainLoop {
     tls: Option<Arc<ServerConfig>>,
     /// The TLS configuration for connections to other servers, if TLS is in use.
     tls_client: Option<Arc<ClientConfig>>,
+    /// Like `tls_client`, for a sentinel with `tls-verify-hostnames`.
+    tls_named_client: Option<Arc<ClientConfig>>,
     /// The TLS configuration for incoming cluster bus links.
     tls_bus: Option<Arc<ServerConfig>>,
     tls_http: Option<Arc<ServerConfig>>,
@@ -152,6 +154,7 @@ impl MainLoop {
             changes,
             tls: None,
             tls_client: None,
+            tls_named_client: None,
             tls_bus: None,
             tls_http: None,
             links: Links::default(),
@@ -402,6 +405,7 @@ impl MainLoop {
         if let Some(made) = changes.tls.take() {
             self.tls = Some(made.server);
             self.tls_client = Some(made.client);
+            self.tls_named_client = Some(made.named_client);
             self.tls_bus = Some(made.bus);
             self.tls_http = Some(made.http);
             replace_session_caches(&mut self.tls_sessions, made.session_caches);
@@ -462,6 +466,7 @@ impl MainLoop {
             Ok(Some(made)) => {
                 self.tls = Some(made.server);
                 self.tls_client = Some(made.client);
+                self.tls_named_client = Some(made.named_client);
                 self.tls_bus = Some(made.bus);
                 self.tls_http = Some(made.http);
                 replace_session_caches(&mut self.tls_sessions, made.session_caches);

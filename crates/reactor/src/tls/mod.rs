@@ -136,11 +136,15 @@ impl<'a> TlsSettings<'a> {
         }
         let http = self.server_with(server.clone(), http_auth)?;
         let server = self.server_with(server, self.config.tls_auth_clients)?;
+        // `tls-expected-peer-name` takes the place of the dialed name.
+        let has_expected_name = !self.config.tls_expected_peer_name.trim_ascii().is_empty();
+        let named_peer = if has_expected_name { Peer::Server } else { Peer::NamedServer };
         Ok(Configured {
             http: http.config,
             server: server.config,
             session_caches: [http.sessions, server.sessions].into_iter().flatten().collect(),
-            client: self.client_with(client, Peer::Server)?,
+            client: self.client_with(client.clone(), Peer::Server)?,
+            named_client: self.client_with(client, named_peer)?,
             bus,
             certificates,
             times,
@@ -302,6 +306,8 @@ pub(super) fn is_wanted(config: &Config) -> bool {
 pub(super) struct Configured {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
+    /// Like `client`, for a sentinel with `tls-verify-hostnames`.
+    pub(super) named_client: Arc<ClientConfig>,
     pub(super) bus: Arc<ServerConfig>,
     pub(super) http: Arc<ServerConfig>,
     pub(super) session_caches: Vec<Arc<SessionCache>>,

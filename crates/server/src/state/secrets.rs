@@ -17,7 +17,7 @@ const SEARCHED_WORDS_MAX: usize = 16;
 
 pub(in crate::state) const SENTINEL_OPTIONS: &str = "down-after-milliseconds failover-timeout parallel-syncs quorum \
     auth-pass auth-user notification-script client-reconfig-script rename-command sentinel-user sentinel-pass \
-    announce-ip announce-port announce-hostnames resolve-hostnames loglevel";
+    announce-ip announce-port announce-hostnames resolve-hostnames tls-verify-hostnames loglevel";
 
 /// The request, with every argument replaced that may be a secret.
 pub(crate) fn redact<'a>(table: &CommandTable, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
