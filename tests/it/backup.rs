@@ -128,8 +128,11 @@ fn a_backup_contains_the_data_at_the_time_of_its_seal() {
         assert_eq!(restored(&node.host.disk.after_crash()).ask("DEBUG DIGEST"), before);
         let info = node.ask("INFO persistence");
         assert!(info.contains("backup_in_progress:0") && info.contains(&format!("aof_enabled:{}", u8::from(is_on))));
-        assert_eq!(info.contains("aof_rewrites:2"), is_on, "what was scheduled has gone on");
-        assert_eq!(names_in(&node, "appendonlydir").is_empty(), !is_on, "nothing is left that was not there before");
+        assert!(info.contains("aof_rewrites:2"), "the postponed rewrite has run");
+        if !is_on {
+            let files_of_rewrite = ["appendonly.aof.1.base.rdb", "appendonly.aof.manifest"];
+            assert_eq!(names_in(&node, "appendonlydir"), files_of_rewrite);
+        }
         let end = node.ask("DEBUG DIGEST");
         if is_on {
             node.advance_ms(1100);
@@ -181,6 +184,52 @@ fn a_backup_waits_for_a_running_save() {
     node.host.holds_jobs.set(false);
     node.advance_ms(20);
     assert_eq!(state(&mut node), "incrementing");
+}
+
+#[test]
+fn a_sealed_backup_leaves_no_temporary_aof() {
+    let mut node = start(&[]);
+    for request in ["SET a 1", "BACKUP START", "SET b 2", "BACKUP SEAL"] {
+        assert_eq!(node.ask(request), "OK");
+    }
+    node.advance_ms(1000);
+    assert!(names_in(&node, "appendonlydir").is_empty());
+}
+
+#[test]
+fn a_backup_reuses_a_running_rewrite() {
+    let mut node = start(&[YES]);
+    node.ask("SET before 1");
+    node.host.holds_jobs.set(true);
+    node.ask("BGREWRITEAOF");
+    node.ask("SET during 2");
+    assert_eq!(node.ask("BACKUP START"), "OK");
+    assert_eq!(state(&mut node), "snapshotting");
+    node.host.holds_jobs.set(false);
+    node.advance_ms(1000);
+    node.ask("SET after 3");
+    assert_eq!(node.ask("BACKUP SEAL"), "OK");
+    assert_eq!(node.node.server.persistence.aof.rewrites, 1);
+    assert_eq!(restored(&node.host.disk.after_crash()).ask("MGET before during after"), "[1 2 3]");
+}
+
+#[test]
+fn a_postponed_rewrite_runs_after_a_backup_without_an_aof() {
+    for end in ["BACKUP SEAL", "BACKUP ABORT"] {
+        let mut node = start(&[]);
+        node.ask("SET a 1");
+        node.ask("BACKUP START");
+        node.advance_ms(1000);
+        assert!(node.ask("BGREWRITEAOF").contains("scheduled"));
+        node.ask("SET b 2");
+        assert_eq!(node.ask(end), "OK");
+        node.advance_ms(1000);
+        assert_eq!(node.node.server.persistence.aof.rewrites, 2, "{end}");
+        assert_eq!(TestNode::start_on(node.host.disk.after_crash(), &[YES]).ask("MGET a b"), "[1 2]", "{end}");
+        if end == "BACKUP SEAL" {
+            assert_eq!(restored(&node.host.disk.after_crash()).ask("MGET a b"), "[1 2]");
+        }
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! | from | to | when |
 //! |---|---|---|
 //! | `Idle`, `Failed` | `Pending` | BACKUP START |
-//! | `Pending` | `Snapshotting` | nothing else is running, so the rewrite begins |
+//! | `Pending` | `Snapshotting` | a rewrite of the enabled AOF is running; or nothing is, so one begins |
 //! | `Snapshotting` | `Incrementing` | the new base is pinned |
 //! | `Incrementing` | `Sealing` | BACKUP SEAL |
 //! | `Sealing` | `Sealed` | the incremental files are pinned, and the manifest is written |
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use crate::base::disk::reason;
 use crate::base::{Host, log};
-use crate::persistence::aof::{AofState, Manifest, Names, NewManifest, Order, Pin, PinFailure, Trust, path_of};
+use crate::persistence::aof::{Aof, AofState, Manifest, Names, NewManifest, Order, Pin, PinFailure, Trust, path_of};
 use crate::persistence::{Backup, BackupState, Persistence};
 use crate::resp::CommandError;
 use crate::state::Server;
@@ -89,6 +89,11 @@ pub(crate) fn begin_pending(server: &mut Server) {
     if server.persistence.backup.state != BackupState::Pending {
         return;
     }
+    if can_reuse_rewrite(&server.persistence.aof) {
+        server.persistence.backup.state = BackupState::Snapshotting;
+        server.persistence.backup.start_time = server.now.unix().seconds();
+        return;
+    }
     let persistence = &server.persistence;
     // An open propagation unit is a transaction, which a switch of files would split.
     let is_busy = !snapshot::is_free(server)
@@ -118,6 +123,11 @@ pub(crate) fn begin_pending(server: &mut Server) {
     }
     server.persistence.backup.state = BackupState::Snapshotting;
     server.persistence.backup.start_time = server.now.unix().seconds();
+}
+
+/// Whether a rewrite is running whose base and incremental file will hold all writes, so that the backup needs no other.
+fn can_reuse_rewrite(aof: &Aof) -> bool {
+    aof.state == AofState::On && aof.trust == Trust::Good && aof.rewrite.is_some()
 }
 
 /// Handles a completed rewrite: its base becomes the first file of the backup.
@@ -271,7 +281,11 @@ fn stop_temporary_aof(server: &mut Server) {
         return;
     }
     server.persistence.backup.turned_on_aof = false;
+    // While the AOF is valid, only BGREWRITEAOF can have scheduled a rewrite, which the backup has postponed.
+    let aof = &server.persistence.aof;
+    let is_rewrite_postponed = aof.rewrite_scheduled && aof.state == AofState::On && aof.trust == Trust::Good;
     aof::turn_off(server);
+    server.persistence.aof.rewrite_scheduled = is_rewrite_postponed;
     if server.persistence.backup.removes_aof {
         remove_aof_files(&mut server.persistence, &*server.host);
     }
