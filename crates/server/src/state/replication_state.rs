@@ -6,6 +6,7 @@ use crate::base::MonoTime;
 use crate::replication::Sharing;
 
 use super::access_feed::AccessFeed;
+use super::metrics::master_link_stats::MasterLinkStats;
 use super::older_replicas::OlderReplicas;
 use super::sentinel_group::SentinelGroup;
 
@@ -17,6 +18,7 @@ pub struct ReplicationState {
     pub(crate) access_feeds: BTreeMap<u64, AccessFeed>,
     pub(crate) older_replicas: OlderReplicas,
     pub(crate) sentinel_group: SentinelGroup,
+    pub(crate) link_stats: MasterLinkStats,
     pub(crate) stream_hold: Option<StreamHold>,
     /// Has the master's stream been held back since this replica last applied all that it had received?
     pub(crate) has_held_commands: bool,

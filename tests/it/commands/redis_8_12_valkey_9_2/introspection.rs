@@ -87,3 +87,31 @@ fn a_session_keeps_the_reply_of_redis() {
     node.ask("HOTKEYS START METRICS 1 NET");
     assert!(node.ask("HOTKEYS GET").contains("tracking-active"));
 }
+
+#[test]
+fn a_replica_counts_its_attempts_and_its_time_without_a_link() {
+    let counters = |node: &mut TestNode| {
+        let info = node.ask("INFO replication").replace("\\r", "\r");
+        ["master_current_sync_attempts:", "master_total_sync_attempts:", "total_disconnect_time_sec:"].map(|name| {
+            let (_, rest) = info.split_once(name).expect(name);
+            rest.split('\r').next().and_then(|digits| digits.parse::<u64>().ok()).expect(name)
+        })
+    };
+    let full_sync = format!("+FULLRESYNC {} 0\r\n$18\r\nREDIS0011", "a".repeat(40));
+    let mut replica = TestNode::new(&[]);
+    replica.replicate_from(1, "+OK", &[full_sync.as_bytes(), b"\xff\0\0\0\0\0\0\0\0"]);
+    assert_eq!(counters(&mut replica), [1, 1, 0]);
+
+    // The master does not answer the next attempt.
+    replica.ask("CLIENT KILL TYPE master");
+    for _ in 0..20 {
+        replica.advance_ms(100);
+    }
+    assert_eq!(counters(&mut replica), [1, 2, 2]);
+
+    replica.replicate_from(2, "+OK", &[b"+CONTINUE\r\n"]);
+    let after_resync = counters(&mut replica);
+    assert_eq!(after_resync[..2], [1, 1]);
+    replica.advance_ms(3000);
+    assert_eq!(counters(&mut replica), after_resync);
+}

@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
 use crate::replication::{Replication, Sharing};
+use crate::state::metrics::master_link_stats::MasterLinkStats;
 use crate::state::sync_replication::SyncReplication;
 use crate::state::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propagation, Server, Stats};
 
@@ -14,6 +15,7 @@ use crate::state::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propag
 pub struct ReplicationContext<'a> {
     pub(super) replication: &'a mut Replication,
     pub(super) sharing: &'a mut Option<Sharing>,
+    pub(super) link_stats: &'a mut MasterLinkStats,
     pub(super) clients: &'a mut Clients,
     pub(super) pending_writes: &'a mut Vec<ClientIndex>,
     pub(super) actions: &'a mut Vec<Action>,
@@ -37,6 +39,7 @@ impl ReplicationContext<'_> {
         ReplicationContext {
             replication: &mut server.replication,
             sharing: &mut server.replication_state.sharing,
+            link_stats: &mut server.replication_state.link_stats,
             clients: &mut server.clients,
             pending_writes: &mut server.pending_writes,
             actions: &mut server.actions,

@@ -9,6 +9,7 @@ pub mod hotkey_windows;
 pub mod hotkeys;
 pub mod info;
 mod latency;
+pub(crate) mod master_link_stats;
 pub(crate) mod off_cpu;
 pub(crate) mod process_sample;
 pub(super) mod replication_info;

@@ -106,6 +106,10 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
     } else if let Some(since) = master.up_since {
         fields! { out; "master_link_up_since_seconds": seconds_since(since); }
     }
+    let link_stats = &server.replication_state.link_stats;
+    fields! { out; "master_current_sync_attempts": link_stats.current_attempts; }
+    fields! { out; "master_total_sync_attempts": link_stats.total_attempts; }
+    fields! { out; "total_disconnect_time_sec": link_stats.outages_us(master, now) / 1_000_000; }
     fields! { out; "master_link_compression": if master.is_compressed() { "zstd" } else { "no" }; }
     fields! { out; "slave_priority": server.config.replica_priority; }
     fields! { out; "slave_read_only": u8::from(server.config.replica_read_only); }

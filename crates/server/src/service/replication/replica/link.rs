@@ -61,6 +61,7 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     let Some(master) = &mut server.replication.master else { return };
     let Some(link) = master.begin_connecting(now, number) else { return };
     server.replication.links_made += 1;
+    server.replication_state.link_stats.count_attempt(master, now);
     log::limited_notice(&format!("Connecting to MASTER {}:{}", master.host.escape_debug(), master.port));
     log::limited_notice("MASTER <-> REPLICA sync started");
     let is_tls = server.config.tls_replication;
@@ -386,6 +387,7 @@ fn mark_connected(cx: &mut ReplicationContext<'_>) {
     master.phase = Phase::Connected;
     master.down_since = None;
     master.up_since = Some(now);
+    cx.link_stats.handle_connected(now);
     master.awaits_disk = false;
     master.unsupported_snapshots = 0;
     master.is_trusted_with_data = true;

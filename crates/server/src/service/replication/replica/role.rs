@@ -212,5 +212,7 @@ fn leave_master(server: &mut Server) {
     forget_client(&mut server.replication, &mut server.clients);
     full_sync::abandon(server);
     close_links(&mut server.replication, &mut server.actions);
-    server.replication.master = None;
+    if let Some(master) = server.replication.master.take() {
+        server.replication_state.link_stats.handle_master_left(&master, server.now.mono);
+    }
 }
