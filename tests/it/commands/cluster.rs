@@ -169,7 +169,7 @@ fn requests_are_served_by_the_slots_of_their_keys() {
          > EVAL \"return redis.call('get', 'a')\" 0
          1
          > EVAL \"return redis.call('mget', 'a', 'b')\" 1 a
-         (error) ERR Script attempted to access keys that do not hash to the same slot...
+         (error) ERR Command 'mget' in script attempted to access keys that don't hash to the same slot...
          > EVAL \"return redis.call('get', 'b')\" 1 a
          (nil)
          > EVAL \"#!lua\\nreturn redis.call('get', 'b')\" 1 a

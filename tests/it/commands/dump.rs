@@ -165,6 +165,15 @@ fn a_template_hash_may_list_its_names_one_by_one() {
 }
 
 #[test]
+fn restore_refuses_a_template_number_that_is_not_an_integer() {
+    for (number, expected) in [('7', "OK"), ('x', "(error) ERR Bad data format")] {
+        let values = format!(r"\x0d\x0d\x00\x00\x00\x02\x00\x81{number}\x02\x81v\x02\xff");
+        let request = format!(r#"RESTORE h 0 "\x1d\x01\x01\x01a{values}\x0f\x00{}""#, r"\x00".repeat(8));
+        assert_eq!(TestNode::new(&[]).ask(&request), expected);
+    }
+}
+
+#[test]
 fn restore_refuses_a_pending_entry_with_two_owners() {
     let mut node = lenient_node();
     let id = [1u64.to_be_bytes(), 0u64.to_be_bytes()].concat();

@@ -280,6 +280,11 @@ fn a_search_may_repeat_its_options_or_use_a_polygon() {
         (int) 1
         > GEOSEARCH west BYPOLYGON 4 -179 -80 179 -80 179 80 -179 80
         [w]
+        # The centroid of this polygon is near the pole, so distances are measured from the middle of its bounding box.
+        > GEOADD north -30 83 polar 11 66 middle
+        (int) 2
+        > GEOSEARCH north BYPOLYGON 3 -80 62.1 103.4 46.9 -30.6 84.8 ASC
+        [middle polar]
         > GEOSEARCH g FROMMEMBER a BYPOLYGON 3 9 49 12 49 9 52
         (error) ERR syntax error
         > GEOSEARCH g BYPOLYGON 4 9 49 12 49 9 52

@@ -63,6 +63,12 @@ impl<'a> Reply<'a> {
         self.len() >= SLICE_BYTES
     }
 
+    /// Whether the output has exceeded its bound, so that the rest of the reply would be discarded.
+    #[inline]
+    pub fn has_overflowed(&self) -> bool {
+        self.out.has_overflowed()
+    }
+
     /// Removes and returns the bytes that were written since `len` returned `start`. They must not include a shared
     /// value.
     pub fn split_off(&mut self, start: usize) -> Vec<u8> {

@@ -142,6 +142,12 @@ pub(super) fn set_reads(argv: &[&[u8]]) -> bool {
     argv.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"get"))
 }
 
+/// Does this SET or DELEX compare the old value? The options begin at the index `first`.
+pub(super) fn compares_value(argv: &[&[u8]], first: usize) -> bool {
+    let conditions: [&[u8]; 4] = [b"ifeq", b"ifne", b"ifdeq", b"ifdne"];
+    argv.iter().skip(first).any(|arg| conditions.iter().any(|condition| arg.eq_ignore_ascii_case(condition)))
+}
+
 /// Whether this BITFIELD request may write. It is read-only if it consists only of complete GET and OVERFLOW
 /// subcommands.
 pub(super) fn bitfield_writes(argv: &[&[u8]]) -> bool {

@@ -279,8 +279,14 @@ impl CommandInfo {
                 found = key::keys_of_migrate(argv).map(|at| (at, self.keys[0].flags)).collect();
             }
             "set" if !key::set_reads(argv) => {
+                let write = if key::compares_value(argv, 3) { KeyFlags::RW.or(KeyFlags::UPDATE) } else { OVERWRITE };
                 for (_, flags) in &mut found {
-                    *flags = OVERWRITE;
+                    *flags = write;
+                }
+            }
+            "delex" if !key::compares_value(argv, 2) => {
+                for (_, flags) in &mut found {
+                    *flags = KeyFlags::RM.or(KeyFlags::DELETE);
                 }
             }
             "set" => {

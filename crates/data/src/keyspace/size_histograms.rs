@@ -15,6 +15,8 @@ use crate::types::{native_bitmap, stream, string};
 
 /// The number of keys and buckets that one slice of a scan visits.
 const SLICE_STEPS: usize = 8192;
+/// As in Redis, the last bin is `256P`. It also counts the larger sizes, which a sparse bitmap can have.
+const BIN_COUNT: usize = 60;
 /// The number of a collection's nodes from which its memory is estimated.
 const MEMORY_SAMPLES: NonZeroUsize = NonZeroUsize::new(16).unwrap();
 
@@ -39,7 +41,7 @@ enum Kind {
 }
 
 /// The number of samples by database, histogram, and the bit length of their size.
-type Counts = BTreeMap<(usize, Kind), [u64; 65]>;
+type Counts = BTreeMap<(usize, Kind), [u64; BIN_COUNT]>;
 
 #[derive(Debug, Default)]
 pub struct SizeHistograms {
@@ -84,7 +86,8 @@ impl SizeHistograms {
             *cursor = table.scan(*cursor, |entry| {
                 steps += 1;
                 let mut count = |kind: Kind, size: usize| {
-                    counts.entry((*db, kind)).or_insert([0; 65])[(usize::BITS - size.leading_zeros()) as usize] += 1;
+                    let bits = (usize::BITS - size.leading_zeros()) as usize;
+                    counts.entry((*db, kind)).or_insert([0; BIN_COUNT])[bits.min(BIN_COUNT - 1)] += 1;
                 };
                 if let Some((kind, size)) = size_of_value(entry) {
                     count(kind, size);
@@ -123,7 +126,7 @@ impl SizeHistograms {
             None => "0".to_owned(),
             Some(power) => format!("{}{}", 1 << (power % 10), ["", "K", "M", "G", "T", "P", "E"][power / 10]),
         };
-        let line = |((db, kind), bins): (&(usize, Kind), &[u64; 65])| {
+        let line = |((db, kind), bins): (&(usize, Kind), &[u64; BIN_COUNT])| {
             let used = bins.iter().enumerate().filter(|(_, count)| **count > 0);
             let bins: Vec<String> = used.map(|(bits, count)| format!("{}={count}", label(bits))).collect();
             format!("db{db}_{}:{}\r\n", kind.name(), bins.join(","))

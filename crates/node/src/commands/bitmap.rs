@@ -365,7 +365,7 @@ fn bitrangeintarray(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.int(offset as i64);
         count += 1;
         last_offset = offset;
-        count <= OFFSETS_MAX && (count < limit || unit == Unit::Byte)
+        !cx.reply.has_overflowed() && count <= OFFSETS_MAX && (count < limit || unit == Unit::Byte)
     });
     if count > OFFSETS_MAX {
         cx.reply.truncate(mark);

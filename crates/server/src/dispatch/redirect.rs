@@ -382,7 +382,11 @@ pub(super) fn check_call(
     match decide(cx, index, &access, false) {
         None if only_slot.is_some_and(|only| access.slot.is_some_and(|slot| slot != only)) => {}
         None => return Ok(access.slot),
-        Some(Refusal::CrossSlot) => {}
+        Some(Refusal::CrossSlot) => {
+            let name = cx.commands.entry(id).info().name;
+            let text = format!("Command '{name}' in script attempted to access keys that don't hash to the same slot");
+            return Err(CommandError::err(text));
+        }
         Some(Refusal::Down { serves_reads: true }) => {
             return refuse("Script attempted to execute a write command while the cluster is down and readonly");
         }

@@ -464,3 +464,59 @@ fn a_pattern_of_sort_reads_no_expired_field() {
         ",
     );
 }
+
+#[test]
+fn sort_refuses_an_empty_number_but_not_a_missing_one() {
+    check(
+        &[],
+        r#"
+        > RPUSH l 1 ""
+        (int) 2
+        > SORT l
+        (error) ERR One or more scores can't be converted into double
+        > SORT l BY w*
+        ["" 1]
+        > SET w1 ""
+        OK
+        > SORT l BY w*
+        (error) ERR One or more scores can't be converted into double
+        "#,
+    );
+}
+
+#[test]
+fn a_comparison_of_the_old_value_shows_in_the_key_flags() {
+    check(
+        &[],
+        "
+        > COMMAND GETKEYSANDFLAGS SET k v IFDNE old
+        [[k [RW update]]]
+        > COMMAND GETKEYSANDFLAGS SET k ifeq
+        [[k [OW update]]]
+        > COMMAND GETKEYSANDFLAGS SET k v IFEQ old GET
+        [[k [RW access update]]]
+        > COMMAND GETKEYSANDFLAGS DELEX k
+        [[k [RM delete]]]
+        > COMMAND GETKEYSANDFLAGS DELEX k IFEQ old
+        [[k [RW delete]]]
+        ",
+    );
+}
+
+#[test]
+fn the_last_bin_of_key_sizes_counts_all_larger_bitmaps() {
+    let bytes = 1_u64 << 59;
+    let mut node = TestNode::new(&[("bitmap-default-roaring", "yes"), ("proto-max-bulk-len", &bytes.to_string())]);
+    assert_eq!(node.ask(&format!("SETBIT b {} 0", (bytes - 1) * 8)), "(int) 0");
+    assert!(node.ask("INFO keysizes").contains("db0_distrib_bitmaps_sizes:256P=1"));
+}
+
+#[test]
+fn bitrangeintarray_stops_at_the_output_limit() {
+    let mut node = TestNode::new(&[("client-output-buffer-limit", "normal 100000 0 0")]);
+    node.ask("SETBIT b 20000000 1");
+    node.send("b", b"BITRANGEINTARRAY b 0 -1 ZEROS\r\n");
+    assert!(node.ask("INFO stats").contains("client_output_buffer_limit_disconnections:1"));
+    // The command would otherwise have continued to its error for too many offsets.
+    assert!(!node.ask("INFO errorstats").contains("errorstat_ERR"));
+}

@@ -282,6 +282,9 @@ impl Decoder {
         if values.len() != names.len() + 1 {
             return Err(reader.bad("a hash with more or fewer values than its template has names"));
         }
+        if values.iter().next().and_then(parse_i64).is_none() {
+            return Err(reader.bad("a hash whose template number is not an integer"));
+        }
         for (name, value) in names.iter().zip(values.iter().skip(1)) {
             self.elements.push(name);
             self.elements.push(value);

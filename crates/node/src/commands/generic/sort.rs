@@ -216,8 +216,17 @@ fn sort_elements(
         (false, by) => {
             let mut rows = Vec::with_capacity(elements.len());
             for &element in &*elements {
-                let weight = by.map(|pattern| lookup_by_pattern(cx, pattern, element).unwrap_or_default());
-                rows.push((parse_weight(weight.as_deref().unwrap_or(element))?, element));
+                let text = match by {
+                    Some(pattern) => lookup_by_pattern(cx, pattern, element).map(Cow::Owned),
+                    None => Some(Cow::Borrowed(element)),
+                };
+                let weight = match text.as_deref() {
+                    None => 0,
+                    // Redis 8.2 and Russet 0.9 read an empty string as zero, and propagate the command.
+                    Some([]) if cx.is_repeated() => 0,
+                    Some(text) => parse_weight(text)?,
+                };
+                rows.push((weight, element));
             }
             // Equal weights are ordered by their elements, so that the result is deterministic.
             let order = |a: &(i64, &[u8]), b: &(i64, &[u8])| directed(a.cmp(b));
@@ -233,10 +242,9 @@ fn sort_elements(
     Ok(())
 }
 
-/// Parses a number, and returns an integer with the same order. As with strtod, an empty string is zero.
+/// Parses a number, and returns an integer with the same order.
 fn parse_weight(text: &[u8]) -> Result<i64, CommandError> {
-    let number =
-        if text.is_empty() { Some(0.0) } else { parse_i64(text).map(|n| n as f64).or_else(|| parse_f64(text)) };
+    let number = parse_i64(text).map(|n| n as f64).or_else(|| parse_f64(text));
     let number = number.ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
     let magnitude = number.abs().to_bits() as i64;
     Ok(if number < 0.0 { -magnitude } else { magnitude })
