@@ -549,7 +549,12 @@ pub fn stream(data: &[u8]) {
             }
             6 => {
                 let len = (model.len() as u64).saturating_sub(choices.below(4) as u64);
-                let trim = Trim { threshold: Threshold::MaxLen(len), approximate: None, references: References::Keep };
+                let trim = Trim {
+                    threshold: Threshold::MaxLen(len),
+                    approximate: None,
+                    references: References::Keep,
+                    stops_early: false,
+                };
                 let trimmed = stream.trim(trim).count;
                 (0..trimmed).for_each(|_| drop(model.pop_first()));
                 assert_eq!(stream.len(), len);
@@ -725,7 +730,8 @@ pub fn stream_payload(data: &[u8]) {
         stream.push(next, &[b"field", b"value"], StreamLimits { bytes: 4096, entries: 100 });
         assert_eq!(stream.range_back(StreamId::MIN, StreamId::MAX).next().map(|entry| entry.id), Some(next));
     }
-    let trim = Trim { threshold: Threshold::MaxLen(1), approximate: None, references: References::Delete };
+    let trim =
+        Trim { threshold: Threshold::MaxLen(1), approximate: None, references: References::Delete, stops_early: false };
     stream.trim(trim);
     assert!(stream.len() <= 1);
     stream.check_invariants();

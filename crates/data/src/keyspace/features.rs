@@ -24,9 +24,10 @@ impl Keyspace {
         self.policy.on_due == OnDue::Ignore && !self.features.is_import
     }
 
-    /// Whether the running command has the result that it had up to Russet 0.9, which differs from Redis's for SMOVE,
-    /// SUNIONSTORE and COPY. That holds for every replayed command that is not known to originate from Redis. Later
-    /// releases propagate these commands so that both results lead to the same data.
+    /// Whether the running command has the result that it had up to Russet 0.9, which differs from Redis 8.12's for
+    /// SMOVE, SUNIONSTORE, COPY, XSETID and trimming with ACKED. That holds for every replayed command that is not known
+    /// to originate from Redis 8.12 or later. Later releases of Russet propagate these commands so that both results
+    /// lead to the same data.
     pub fn uses_legacy_results(&self) -> bool {
         let is_from_redis = self.policy.replays_redis.unwrap_or(self.policy.replays_redis_8_json);
         self.is_replaying() && !is_from_redis

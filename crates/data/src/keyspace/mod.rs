@@ -100,8 +100,8 @@ pub struct KeyspacePolicy {
     /// Whether replayed JSON writes come from Redis 8. Otherwise they follow the rules from before Redis 8 (see
     /// `json::Budget::choose`).
     pub replays_redis_8_json: bool,
-    /// Whether the running command of a replication stream or an AOF originates from Redis. None at other times, and in
-    /// a slot import, where `replays_redis_8_json` identifies the source.
+    /// Whether the running command of a replication stream or an AOF originates from Redis 8.12 or later. None at
+    /// other times, and in a slot import, where `replays_redis_8_json` identifies the source.
     pub replays_redis: Option<bool>,
 }
 

@@ -115,6 +115,8 @@ pub enum Phase {
     CheckingShard,
     /// CLUSTER MYID was sent, because the master does not support `REPLCONF cluster-master`.
     AskingId,
+    /// HELLO was sent, because the master runs Redis, and a partial resync has no snapshot that names its version.
+    AskingVersion,
     /// PSYNC was sent.
     Psync,
     /// A snapshot with this replication ID and offset was announced.
@@ -211,8 +213,9 @@ pub struct Master {
     pub proves_sync: bool,
     /// Whether the last handshake has shown that the master runs Redis, and neither Valkey nor Russet.
     pub is_redis: bool,
-    /// Whether the stream that the last partial resync has continued may contain writes that Redis has executed.
-    pub continues_redis_writes: bool,
+    /// Whether the stream that the last partial resync has continued may contain writes that Redis 8.12 or later has
+    /// executed. None if the master runs Redis and has not revealed its version.
+    pub continues_redis_writes: Option<bool>,
     /// Whether the link ended with a clean EOF. Meaningful only while `has_ended` is set.
     pub has_eof: bool,
     /// Whether the last established link ended with a clean EOF that proves this replica has all acknowledged writes.
@@ -279,7 +282,7 @@ impl Master {
             loads_directly: false,
             proves_sync: false,
             is_redis: false,
-            continues_redis_writes: false,
+            continues_redis_writes: None,
             has_eof: false,
             has_complete_stream: false,
             ack_link: AckLink::default(),
@@ -354,7 +357,7 @@ impl Master {
             Phase::Connect => "connect",
             Phase::Connecting => "connecting",
             Phase::Ping | Phase::Greeted { .. } | Phase::Psync => "handshake",
-            Phase::Identifying | Phase::CheckingShard | Phase::AskingId => "handshake",
+            Phase::Identifying | Phase::CheckingShard | Phase::AskingId | Phase::AskingVersion => "handshake",
             Phase::Connected => "connected",
             _ => "sync",
         }

@@ -191,7 +191,8 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                     state.from == LoadedFrom::Master && !report.has_aux(BEGAN_EMPTY) && !report.predates_redis_8();
                 keyspace.policy.replays_redis_8_json = is_redis_8 || report.has_aux(REDIS_8_STREAM);
                 let has_redis_master = server.replication.master.as_ref().is_some_and(|master| master.is_redis);
-                server.replication.has_redis_writes = has_redis_master || report.has_aux(REDIS_STREAM);
+                let is_redis_8_12 = has_redis_master && report.is_from_redis_8_12();
+                server.replication.has_redis_writes = is_redis_8_12 || report.has_aux(REDIS_STREAM);
                 let check = |keyspace: &mut Keyspace| super::pinned::check_loaded(keyspace, report.pinned);
                 let checked = match &mut state.aside {
                     Some(aside) => keyspace.fill_aside(&mut aside.dbs, check),

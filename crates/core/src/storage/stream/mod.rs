@@ -90,6 +90,9 @@ pub struct Trim {
     /// If set, only whole nodes are removed, with at most this many entries (0 for no limit).
     pub approximate: Option<u64>,
     pub references: References,
+    /// Whether to stop after the node in which a `MaxLen` could have been reached, even if unacknowledged entries have
+    /// prevented that. Redis did so before 8.12.
+    pub stops_early: bool,
 }
 
 impl Stream {
@@ -263,7 +266,7 @@ impl Stream {
             // Unacknowledged entries stay, so later nodes may have to make up for them.
             let may_fall_short =
                 trim.references == References::Acknowledged && matches!(trim.threshold, Threshold::MaxLen(_));
-            if !goes_whole && !may_fall_short {
+            if !goes_whole && (trim.stops_early || !may_fall_short) {
                 break;
             }
         }

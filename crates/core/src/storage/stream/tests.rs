@@ -68,8 +68,12 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                 }
                 16 => {
                     let len = (model.len() as u64).saturating_sub(rng.below(9));
-                    let trim =
-                        Trim { threshold: Threshold::MaxLen(len), approximate: None, references: References::Keep };
+                    let trim = Trim {
+                        threshold: Threshold::MaxLen(len),
+                        approximate: None,
+                        references: References::Keep,
+                        stops_early: false,
+                    };
                     let trimmed = stream.trim(trim).count;
                     assert_eq!(trimmed, model.len() as u64 - len);
                     (0..trimmed).for_each(|_| drop(model.pop_first()));
@@ -81,6 +85,7 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                             threshold: Threshold::MinId(least),
                             approximate: None,
                             references: References::Keep,
+                            stops_early: false,
                         };
                         let trimmed = stream.trim(trim).count;
                         let kept = model.split_off(&least);
@@ -94,6 +99,7 @@ fn agrees_with_a_map_and_clones_do_not_change() {
                         threshold: Threshold::MinId(least),
                         approximate: Some(5),
                         references: References::Delete,
+                        stops_early: false,
                     };
                     let trimmed = stream.trim(trim).count;
                     assert!(trimmed <= 5);

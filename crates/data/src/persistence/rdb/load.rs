@@ -150,8 +150,8 @@ pub struct LoadOptions {
 
 /// The name of the AUX field that a replica writes if its replication stream originates from Redis 8.
 pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
-/// The name of the AUX field that a replica writes if it replays its stream with Redis's results. Russet 0.9 never does
-/// that, although it may write `REDIS_8_STREAM`.
+/// The name of the AUX field that a replica writes if it replays its stream with the results of Redis 8.12. Russet 0.9
+/// never does that, although it may write `REDIS_8_STREAM`.
 pub const REDIS_STREAM: &str = "repl-stream-redis";
 
 /// The statistics and metadata of a loaded file.
@@ -187,7 +187,7 @@ impl LoadReport {
     }
 
     /// Whether the file's metadata shows that Redis 8.12 or later wrote it.
-    pub(crate) fn is_from_redis_8_12(&self) -> bool {
+    pub fn is_from_redis_8_12(&self) -> bool {
         self.version >= u32::from(VERSION_REDIS_8_12) && self.has_aux("redis-ver") && !self.has_aux(FEATURES_FIELD)
     }
 

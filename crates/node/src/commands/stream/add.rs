@@ -304,7 +304,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
             argv[options.id_at] = id.to_string().into_bytes();
         }
     }
-    let trim = options.trim.trim(cx.config.stream_node_max_entries);
+    let trim = options.trim.trim(cx);
     let trimmed = change(&mut cx.db, key, |stream| {
         stream.push(id, pairs, limits);
         if let Some((producer, name)) = &idempotency_key {

@@ -241,7 +241,7 @@ fn xtrim(cx: &mut DataContext<'_>) -> CommandResult {
     }
     options.check(cx.is_repeated())?;
     let trim = options
-        .trim(cx.config.stream_node_max_entries)
+        .trim(cx)
         .ok_or_else(|| CommandError::err("syntax error, XTRIM must be called with a trimming strategy"))?;
     options.check_replicas(cx)?;
     let mut argv = trim::owned(cx.argv);

@@ -91,10 +91,10 @@ impl TrimOptions {
         }
     }
 
-    /// The requested trim, if any. `entries` is the number of entries per node.
-    pub(crate) fn trim(&self, entries: i64) -> Option<Trim> {
+    /// The requested trim, if any.
+    pub(crate) fn trim(&self, cx: &mut DataContext<'_>) -> Option<Trim> {
         let strategy = self.strategy?;
-        let usual = match u64::try_from(entries) {
+        let usual = match u64::try_from(cx.config.stream_node_max_entries) {
             Ok(0) | Err(_) => NODES_MAX * 100,
             Ok(entries) => entries.saturating_mul(NODES_MAX).min(LIMIT_MAX),
         };
@@ -102,6 +102,7 @@ impl TrimOptions {
             threshold: strategy.threshold,
             approximate: strategy.is_approximate.then(|| self.limit.unwrap_or(usual)),
             references: self.references.unwrap_or(References::Keep),
+            stops_early: cx.db.keyspace().uses_legacy_results(),
         })
     }
 
@@ -182,8 +183,8 @@ impl TrimOptions {
         }
     }
 
-    /// Does the result depend on how the entries are divided into nodes? On a replica of Redis 8.10 or Russet 0.9, MAXLEN
-    /// with ACKED stops after the node in which it could have reached its length.
+    /// Does the result depend on how the entries are divided into nodes? That of MAXLEN with ACKED does on a
+    /// replica (`Trim::stops_early`).
     fn depends_on_nodes(&self) -> bool {
         let Some(strategy) = self.strategy else { return false };
         let is_by_length = matches!(strategy.threshold, Threshold::MaxLen(_));

@@ -126,9 +126,13 @@ impl Master {
                 if !is_snapshot_connection {
                     // The last request is `REPLCONF version`, which only Redis lacks.
                     self.is_redis = line.starts_with("-ERR Unrecognized REPLCONF option");
+                    if self.is_redis && greeting.offset.is_some() {
+                        return Some(self.ask_for_version());
+                    }
                 }
                 Some(self.identify(greeting))
             }
+            Phase::AskingVersion => self.handle_hello_reply(line, greeting),
             Phase::Identifying => Some(self.handle_cluster_master_reply(line, greeting)),
             Phase::AskingId => self.handle_myid_reply(line, greeting),
             Phase::CheckingShard => {
@@ -192,6 +196,29 @@ impl Master {
         let received_bytes = 0;
         self.snapshot_bytes = (size, received_bytes);
         Step::FullSync { replid, offset, size }
+    }
+
+    /// Sends HELLO, which needs no permission. The request that follows it changes nothing, and its `+OK` marks the end
+    /// of HELLO's nested reply.
+    fn ask_for_version(&mut self) -> Step {
+        self.phase = Phase::AskingVersion;
+        self.continues_redis_writes = None;
+        let mut out = Vec::new();
+        write_request(&mut out, &[b"HELLO"]);
+        write_request(&mut out, &[b"REPLCONF", b"capa", b"psync2"]);
+        Step::Send(out)
+    }
+
+    /// Handles a line of the replies to `ask_for_version`. None until they have ended.
+    fn handle_hello_reply(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+        if line == "+OK" {
+            return Some(self.identify(greeting));
+        }
+        // The server's version precedes the list of modules.
+        if self.continues_redis_writes.is_none() {
+            self.continues_redis_writes = parse_release(line).map(|release| release >= (8, 12));
+        }
+        None
     }
 
     /// Asks the server at the master's address to confirm that it is the expected cluster node or, outside a cluster,
@@ -395,7 +422,9 @@ impl Master {
             // `+CONTINUE` is valid only in reply to a request for a partial resync.
             Some("+CONTINUE") if greeting.offset.is_some() && !self.uses_dual_channel() => {
                 log::notice("Successful partial resynchronization with master.");
-                self.continues_redis_writes = self.is_redis || line.ends_with(REDIS_WRITES_WORD);
+                if !self.is_redis {
+                    self.continues_redis_writes = Some(line.ends_with(REDIS_WRITES_WORD));
+                }
                 self.phase = Phase::Connected;
                 Some(Step::Continue(words.next().filter(|replid| replid.len() == 40).map(str::to_owned)))
             }
@@ -446,6 +475,12 @@ impl Master {
         self.early.expect_replies(second);
         Step::SendForStream(first)
     }
+}
+
+/// The major and minor number of a version such as `8.12.2`.
+fn parse_release(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 fn expected_master_id(greeting: &Greeting) -> &str {

@@ -300,8 +300,11 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
         Step::ConnectAgain => open_second_connection(&mut ReplicationContext::of(server)),
         Step::Continue(replid) => {
             let replication = &mut server.replication;
-            replication.has_redis_writes =
-                replication.master.as_ref().is_some_and(|master| master.continues_redis_writes);
+            // A master of unknown version is most likely the one that sent the stream so far.
+            if let Some(has_redis_writes) = replication.master.as_ref().and_then(|master| master.continues_redis_writes)
+            {
+                replication.has_redis_writes = has_redis_writes;
+            }
             resume(&mut ReplicationContext::of(server), replid);
         }
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
