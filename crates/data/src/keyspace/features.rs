@@ -25,9 +25,9 @@ impl Keyspace {
     }
 
     /// Whether the running command has the result that it had up to Russet 0.9, which differs from Redis 8.12's for
-    /// SMOVE, SUNIONSTORE, COPY, XSETID and trimming with ACKED. That holds for every replayed command that is not known
-    /// to originate from Redis 8.12 or later. Later releases of Russet propagate these commands so that both results
-    /// lead to the same data.
+    /// SMOVE, SUNIONSTORE, COPY, XSETID and trimming with ACKED. That holds for every replayed command that is not
+    /// known to originate from Redis 8.12 or later. Later releases of Russet propagate these commands so that both
+    /// results lead to the same data.
     pub fn uses_legacy_results(&self) -> bool {
         let is_from_redis = self.policy.replays_redis.unwrap_or(self.policy.replays_redis_8_json);
         self.is_replaying() && !is_from_redis

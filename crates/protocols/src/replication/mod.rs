@@ -138,8 +138,8 @@ pub struct Replication {
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,
     /// Whether the master's stream may contain writes that Redis 8.12 or later has executed. The stream of a Russet
-    /// master does if that master forwards such a stream, or has replaced such a server in a failover. Each sync takes it
-    /// from the master.
+    /// master does if that master forwards such a stream, or has replaced such a server in a failover. Each sync takes
+    /// it from the master.
     pub has_redis_writes: bool,
     /// The number of connections to masters that have been attempted.
     pub links_made: u64,

@@ -125,7 +125,7 @@ pub(crate) fn begin_pending(server: &mut Server) {
     server.persistence.backup.start_time = server.now.unix().seconds();
 }
 
-/// Whether a rewrite is running whose base and incremental file will hold all writes, so that the backup needs no other.
+/// Whether a rewrite is running whose base and incremental file will hold all writes, and can serve the backup.
 fn can_reuse_rewrite(aof: &Aof) -> bool {
     aof.state == AofState::On && aof.trust == Trust::Good && aof.rewrite.is_some()
 }
