@@ -135,6 +135,27 @@ fn a_pipeline_behind_a_postponed_request_waits_in_its_socket() {
     assert!(conn.info("evicted_keys") < 5000, "{} keys", conn.info("evicted_keys"));
 }
 
+/// The process has less free memory than `working-memory`, and each client holds less than 2 MB.
+#[test]
+fn many_short_pipelines_behind_blocked_requests_stay_within_the_limit() {
+    let server = start(&["--maxmemory-policy", "allkeys-lru", "--working-memory", "128mb"]);
+    let mut conn = Conn::to(&server);
+    write(&mut conn, &mut Rng::new(12), &["SET"], 10_000, MAXMEMORY_MB);
+    let mut clients = Vec::new();
+    for _ in 0..300 {
+        let mut client = TcpStream::connect(("127.0.0.1", server.port())).expect("a connection");
+        client.write_all(b"BLPOP list 0\r\n").expect("an open connection");
+        clients.push(client);
+    }
+    wait_until("all clients are blocked", || conn.info("blocked_clients") as usize == clients.len());
+    let writes = request(&[b"SET", b"key", &[b'v'; 10_000]]).repeat(10);
+    for _ in 0..10 {
+        clients.retain_mut(|client| client.write_all(&writes).is_ok());
+    }
+    wait_until("clients are closed", || conn.info("evicted_clients") > 0);
+    assert!(peak_anonymous_kb(&server) < LIMIT_MB * 1024, "{} KB", peak_anonymous_kb(&server));
+}
+
 #[test]
 fn the_tracking_table_shrinks_only_before_it_empties_a_tight_cache() {
     const NAME_COUNT: usize = 50_000;

@@ -58,6 +58,9 @@ pub(super) struct Reading {
     pub(super) allocated: usize,
     /// The unexecuted requests and unread messages of clients, and the output that I/O threads hold.
     pub(super) backlogs: usize,
+    /// The input that waits behind earlier requests, and the buffers of the proxy. These evict no key before the data
+    /// are capped.
+    pub(super) waiting: usize,
     /// The received bytes that are about to be copied: the largest upload, if the server has replicas or an AOF, and a
     /// huge command of the master.
     pub(super) copied: usize,
@@ -243,7 +246,9 @@ fn relief(reading: &Reading, marks: &Marks) -> Relief {
     let closes_clients = reading.expected_peak() > marks.critical && has_cap_failed && has_grown;
     // Many small backlogs hold as much memory as a large one. Without eviction, it suffices that they explain the excess.
     let backlog_bytes_max = if reading.is_exhausted { excess.min(reading.allowance) } else { reading.allowance };
-    let client_bytes_min = if reading.backlogs > backlog_bytes_max { BACKLOG_MIN } else { RELEASED_MIN };
+    // That also suffices for waiting input, which can fill a tight process before it reaches `allowance`.
+    let closes_small_clients = reading.backlogs > backlog_bytes_max || reading.waiting > excess;
+    let client_bytes_min = if closes_small_clients { BACKLOG_MIN } else { RELEASED_MIN };
     Relief {
         excess,
         client_bytes_min: closes_clients.then_some(client_bytes_min),
@@ -317,6 +322,7 @@ mod tests {
             charges: KernelCharges::default(),
             allocated: 800 * MB,
             backlogs: 0,
+            waiting: 0,
             copied: 0,
             allowance: 64 * MB,
             relieved: relieved_mb * MB,
@@ -410,6 +416,16 @@ mod tests {
         for (backlogs_mb, allowance_mb, is_exhausted, bytes_min) in table {
             let reading =
                 Reading { backlogs: backlogs_mb * MB, allowance: allowance_mb * MB, is_exhausted, ..at(1000, 961) };
+            assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
+        }
+    }
+
+    #[test]
+    fn small_clients_are_closed_if_waiting_input_explains_the_excess() {
+        // The excess is 72 MB.
+        for (waiting_mb, bytes_min) in [(72, RELEASED_MIN), (73, BACKLOG_MIN)] {
+            let waiting = waiting_mb * MB;
+            let reading = Reading { backlogs: waiting, waiting, allowance: 128 * MB, ..at(1000, 961) };
             assert_eq!(relief(&reading, &Marks::of(reading.limit)).client_bytes_min, Some(bytes_min));
         }
     }

@@ -119,6 +119,7 @@ fn read(server: &mut Server) -> Option<Reading> {
     let stream_bytes = server.replication.master.as_ref().map_or(0, |master| master.stream.len());
     let shared_message_bytes = server.keyspace.ledger().bytes_of(Account::Pushes);
     let detached_bytes = server.keyspace.ledger().bytes_of(Account::ClientOutput);
+    let proxy_bytes = server.keyspace.ledger().bytes_of(Account::Proxy);
     let resident = anonymous.saturating_add_signed(charges.bytes);
     Some(Reading {
         limit,
@@ -127,6 +128,7 @@ fn read(server: &mut Server) -> Option<Reading> {
         charges,
         allocated: alloc::used_memory(),
         backlogs: clients.input + clients.pushes + shared_message_bytes + detached_bytes,
+        waiting: clients.input - clients.unfinished + proxy_bytes,
         copied: copied_requests + stream_bytes.saturating_sub(BUDGET_MIN),
         relieved: memory.probe.relieved_bytes,
         since_purge_us: now.since(memory.probe.purged_at),
