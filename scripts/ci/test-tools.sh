@@ -123,24 +123,38 @@ fi
 RUSSET_TEST_PROMETHEUS=$(PATH=$prometheus/usr/bin:$PATH command -v prometheus || true)
 export RUSSET_TEST_PROMETHEUS
 
+# Installing a database's packages would create and start a database, so they are only unpacked.
+unpack_packages() {
+  local directory=$1 download libraries package
+  shift
+  mapfile -t libraries < <(apt-cache depends "$@" | awk '$1 == "Depends:" && $2 ~ /^lib/ && $2 !~ /llvm|perl/ { print $2 }')
+  download=$(mktemp -d)
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${libraries[@]}" &&
+    (cd "$download" && apt-get download -qq "$@") &&
+    for package in "$download"/*.deb; do as_root dpkg -x "$package" "$directory"; done ||
+    echo "Cannot install $1." >&2
+  rm -r "$download"
+}
+
 say "PostgreSQL"
-# Installing the package would create and start a database, so it is only unpacked. The tests run it as the user nobody,
-# who may be unable to read the checkout.
+# The tests run it as the user nobody, who may be unable to read the checkout.
 postgres=/opt/russet-test-postgres
 find_postgres() { find /usr/lib/postgresql $postgres -name initdb -printf '%h\n' 2>/dev/null | sort -V | tail -n 1; }
 if [ -z "${RUSSET_TEST_POSTGRES:-$(find_postgres)}" ] && command -v apt-get >/dev/null; then
   server_package=$(apt-cache depends postgresql | awk '$1 == "Depends:" { print $2; exit }')
-  packages=("$server_package" "${server_package/-/-client-}")
-  mapfile -t postgres_libraries < <(apt-cache depends "${packages[@]}" | awk '$1 == "Depends:" && $2 ~ /^lib/ && $2 !~ /llvm/ { print $2 }')
-  download=$(mktemp -d)
-  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${postgres_libraries[@]}" &&
-    (cd "$download" && apt-get download -qq "${packages[@]}") &&
-    for package in "$download"/*.deb; do as_root dpkg -x "$package" $postgres; done ||
-    echo "Cannot install PostgreSQL." >&2
-  rm -r "$download"
+  unpack_packages $postgres "$server_package" "${server_package/-/-client-}"
 fi
 RUSSET_TEST_POSTGRES=${RUSSET_TEST_POSTGRES:-$(find_postgres || true)}
 export RUSSET_TEST_POSTGRES
+
+say "MariaDB"
+mariadb=/opt/russet-test-mariadb
+if [ -z "${RUSSET_TEST_MYSQL:-}" ]; then
+  if [ ! -x "$mariadb/usr/sbin/mariadbd" ] && command -v apt-get >/dev/null; then
+    unpack_packages "$mariadb" mariadb-server-core mariadb-client-core
+  fi
+  [ ! -x "$mariadb/usr/sbin/mariadbd" ] || export RUSSET_TEST_MYSQL=$mariadb/usr
+fi
 
 say "reference servers"
 servers=$(scripts/reference-servers)
