@@ -1,6 +1,7 @@
 //! What the fuzz targets do with their bytes: parsers are fed them, structures are driven by them beside a simple model.
 //! The same functions run on seeded bytes in the normal tests (tests/it/fuzz_smoke.rs).
 
+pub mod binlog;
 pub mod bus;
 pub mod handshake;
 pub mod json;

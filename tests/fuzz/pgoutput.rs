@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use russet_core::base::MonoTime;
 use russet_invalidator::Settings;
-use russet_invalidator::postgres::{Catalog, Follower, Snapshot, Stop, Visibility};
+use russet_invalidator::follower::{Follower, Stop};
+use russet_invalidator::postgres::{Catalog, PgoutputFollower, Snapshot, Visibility};
 use russet_invalidator::source::{Changes, Position};
 
 const FILE: &str = "database = 'd'\ncache = 'c'\n[[rule]]\ntable = 't'\npurge = ['k:']\n\
@@ -39,7 +40,7 @@ pub fn follow(data: &[u8], piece_bytes: usize) -> (Changes, usize) {
     let (settings, catalog) = &*TABLE;
     let mut visibility = Visibility::new(MonoTime(0), 0);
     visibility.handle_inspection(Snapshot::parse("100:100:").expect("a snapshot"), Position(u64::MAX));
-    let mut follower = Follower::new(&settings.rules, catalog, visibility, Position(1));
+    let mut follower = PgoutputFollower::new(&settings.rules, catalog, visibility, Position(1));
     let mut changes = Changes::default();
     let mut consumed = 0;
     for received in (0..data.len()).step_by(piece_bytes).map(|start| data.len().min(start + piece_bytes)) {

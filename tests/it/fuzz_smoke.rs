@@ -10,6 +10,7 @@ use std::path::Path;
 
 use russet_core::base::Rng;
 use russet_core::types::sketch::{self, Layered};
+use russet_invalidator::source::{Cause, Position};
 
 use crate::commands::redis_8_12_valkey_9_2;
 use crate::{environment, node};
@@ -89,6 +90,23 @@ fn a_replication_stream_of_postgresql_has_the_same_keys_in_any_pieces() {
         (2, Some(9), sample.len())
     );
     smoke_changed("pgoutput", drivers::pgoutput::run, &[&sample], 3000);
+}
+
+#[test]
+fn the_binlogs_of_mysql_and_mariadb_give_the_same_keys() {
+    let files = [&include_bytes!("../data/binlogs/mysql.bin")[..], include_bytes!("../data/binlogs/mariadb.bin")];
+    // Four bytes precede the first event.
+    let samples = files.map(|file| &file[4..]);
+    let composed = "k:0a000000000000000000000000000000:m:-1.50:2024-02-29";
+    let expected = ["k:-1", "k:ä", composed, "k:-1", "k:2", "k:ä", composed, "k:3", "k:2", composed];
+    for (sample, bookmark_end) in samples.into_iter().zip([":batch:1-4", "0-1-4,7-1-8"]) {
+        let (changes, error) = drivers::binlog::follow(sample, Position(0));
+        let keys: Vec<_> = changes.keys.iter().map(|key| String::from_utf8_lossy(&key.name)).collect();
+        assert_eq!((keys, error), (expected.map(Into::into).to_vec(), None));
+        assert_eq!(changes.purges, [(0, Cause::Truncate), (0, Cause::Cascade), (0, Cause::Statement)].into());
+        assert!(changes.bookmark.ends_with(bookmark_end), "{}", changes.bookmark);
+    }
+    smoke_changed("binlog", drivers::binlog::run, &samples, 3000);
 }
 
 #[test]

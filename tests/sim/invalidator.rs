@@ -97,7 +97,15 @@ impl Scene {
 
     fn session(&self) -> Session {
         let present = Sample { position: Position(self.log.len() as u64), unix_ms: self.world.now_us / 1000 };
-        Session { identity: Digest(1), schemas: vec![Digest(2)], oldest: self.oldest, present, is_complete: true }
+        let oldest = self.oldest;
+        Session {
+            identity: Digest(1),
+            schemas: vec![Digest(2)],
+            oldest,
+            fallback: Some(oldest),
+            present,
+            is_complete: true,
+        }
     }
 
     fn stop_invalidator(&mut self) {

@@ -71,7 +71,7 @@ enum Tool {
         #[command(flatten)]
         options: Options,
     },
-    /// Delete cached keys when their rows change in PostgreSQL
+    /// Delete cached keys when their rows change in PostgreSQL, MySQL or MariaDB
     #[command(arg_required_else_help = true)]
     #[command(mut_arg("wait", |wait| wait.help("How long status waits for the invalidation of all commits so far")))]
     Invalidator {

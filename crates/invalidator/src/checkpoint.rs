@@ -1,7 +1,7 @@
 //! The key on each master that records how far the log has been applied. Replicas and files keep the order of writes,
 //! so a server that has a checkpoint also has the deletions before it.
 //!
-//! The value is one line: `1 SOURCE LAYOUT POSITION UNIX_MS RULE:SCHEMA,RULE:SCHEMA`.
+//! The value is one line: `1 SOURCE LAYOUT POSITION UNIX_MS RULE:SCHEMA,RULE:SCHEMA [BOOKMARK]`.
 
 use std::fmt;
 
@@ -40,6 +40,8 @@ pub struct Checkpoint {
     pub basis: Basis,
     /// All masters have acknowledged the deletions up to this position.
     pub sample: Sample,
+    /// See [`crate::source::Changes::bookmark`].
+    pub bookmark: String,
 }
 
 /// The circumstances under which a position has its meaning.
@@ -60,6 +62,7 @@ struct RuleBasis {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Coverage {
     pub lowest: Sample,
+    pub bookmark: String,
     /// The rules for which the checkpoints prove nothing.
     pub outdated: Vec<(usize, Cause)>,
 }
@@ -100,7 +103,7 @@ impl Basis {
     pub fn coverage(&self, checkpoints: &[Option<Checkpoint>]) -> Result<Coverage, Cause> {
         let checkpoints: Option<Vec<&Checkpoint>> = checkpoints.iter().map(Option::as_ref).collect();
         let checkpoints = checkpoints.ok_or(Cause::NoCheckpoint)?;
-        let lowest = checkpoints.iter().map(|checkpoint| checkpoint.sample).min().ok_or(Cause::NoCheckpoint)?;
+        let lowest = checkpoints.iter().min_by_key(|checkpoint| checkpoint.sample).ok_or(Cause::NoCheckpoint)?;
         if checkpoints.iter().any(|checkpoint| checkpoint.basis.source != self.source) {
             return Err(Cause::DatabaseChanged);
         }
@@ -115,7 +118,7 @@ impl Basis {
                 outdated.push((index, Cause::SchemaChanged));
             }
         }
-        Ok(Coverage { lowest, outdated })
+        Ok(Coverage { lowest: lowest.sample, bookmark: lowest.bookmark.clone(), outdated })
     }
 }
 
@@ -123,7 +126,7 @@ impl Checkpoint {
     /// None for an empty value, and for one of another format.
     pub fn parse(value: &[u8]) -> Option<Checkpoint> {
         let words: Vec<&str> = str::from_utf8(value).ok()?.split(' ').collect();
-        let [VERSION, source, layout, position, unix_ms, rules] = words[..] else { return None };
+        let [VERSION, source, layout, position, unix_ms, rules, ref bookmark @ ..] = words[..] else { return None };
         let parse_rule = |text: &str| {
             let (rule, schema) = text.split_once(':')?;
             Some(RuleBasis { rule: Digest::parse(rule)?, schema: Digest::parse(schema)? })
@@ -132,6 +135,7 @@ impl Checkpoint {
         Some(Checkpoint {
             basis: Basis { source: Digest::parse(source)?, layout: Digest::parse(layout)?, rules },
             sample: Sample { position: Position(position.parse().ok()?), unix_ms: unix_ms.parse().ok()? },
+            bookmark: bookmark.concat(),
         })
     }
 }
@@ -140,7 +144,17 @@ impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Basis { source, layout, rules } = &self.basis;
         let rules: Vec<String> = rules.iter().map(|basis| format!("{}:{}", basis.rule, basis.schema)).collect();
-        write!(f, "{VERSION} {source} {layout} {} {} {}", self.sample.position.0, self.sample.unix_ms, rules.join(","))
+        write!(
+            f,
+            "{VERSION} {source} {layout} {} {} {}",
+            self.sample.position.0,
+            self.sample.unix_ms,
+            rules.join(",")
+        )?;
+        if !self.bookmark.is_empty() {
+            write!(f, " {}", self.bookmark)?;
+        }
+        Ok(())
     }
 }
 
@@ -164,13 +178,18 @@ mod tests {
             identity: Digest(1),
             schemas: vec![Digest(2)],
             oldest: Position(0),
+            fallback: None,
             present: sample,
             is_complete: true,
         };
         let basis = Basis::new(&session, layout([("", &all_slots())].into_iter()), &settings.rules);
         let stored = "1 0000000000000001 fcb69c45ec3d3e13 7 9 9563784a5c212be2:0000000000000002";
-        assert_eq!(Checkpoint { basis: basis.clone(), sample }.to_string(), stored);
-        assert_eq!(basis.coverage(&[parse(stored)]), Ok(Coverage { lowest: sample, outdated: Vec::new() }));
+        for (stored, bookmark) in [(stored.to_owned(), String::new()), (format!("{stored} 0-1-5"), "0-1-5".to_owned())]
+        {
+            assert_eq!(Checkpoint { basis: basis.clone(), sample, bookmark: bookmark.clone() }.to_string(), stored);
+            let coverage = Coverage { lowest: sample, bookmark, outdated: Vec::new() };
+            assert_eq!(basis.coverage(&[parse(&stored)]), Ok(coverage));
+        }
         assert_eq!(key("russet", &all_slots()).as_deref(), Some("russet:invalidator:russet:{06S}"));
     }
 
@@ -180,6 +199,7 @@ mod tests {
         let coverage = |other: &str| basis.coverage(&[parse("1 a b 50 5 c:d,e:f"), parse(other)]);
         let outdated = |other: &str| coverage(other).expect("a position").outdated;
         assert_eq!(coverage("1 a b 40 4 e:f,c:d,1:2").expect("a position").lowest.position, Position(40));
+        assert_eq!(coverage("1 a b 40 4 c:d,e:f 0-1-4").expect("a position").bookmark, "0-1-4");
         assert_eq!(outdated("1 a b 40 4 e:f,c:d,1:2"), []);
         assert_eq!(outdated("1 a b 40 4 c:d"), [(1, Cause::NewRule)]);
         assert_eq!(outdated("1 a b 40 4 c:0,e:f"), [(0, Cause::SchemaChanged)]);

@@ -25,7 +25,7 @@ const TOP_KEYS: [&str; 10] = [
     "allow_unlimited_log",
     "rule",
 ];
-const RULE_KEYS: [&str; 5] = ["table", "keys", "purge", "allow_colons", "purge_other_keys"];
+const RULE_KEYS: [&str; 6] = ["table", "keys", "purge", "allow_colons", "purge_other_keys", "purge_on_cascade"];
 
 #[derive(Clone)]
 pub struct Settings {
@@ -36,7 +36,7 @@ pub struct Settings {
     /// One server, some nodes of a cluster, or the sentinels that monitor `master_name`.
     pub cache: Vec<Located>,
     pub master_name: Option<String>,
-    /// The name of the slot, which is also a part of the checkpoints' keys.
+    /// The name of the slot and the lock, which is also a part of the checkpoints' keys.
     pub name: String,
     pub publication: String,
     /// The delay of a second deletion, or zero for none.
@@ -121,6 +121,7 @@ impl<'a> Section<'a> {
                 prefixes: section.required_strings("purge")?,
                 allows_colons: section.flag("allow_colons")?,
                 purges_other_keys: section.flag("purge_other_keys")?,
+                accepts_cascades: section.flag("purge_on_cascade")?,
             })?);
         }
         Ok(rules)

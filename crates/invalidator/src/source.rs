@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::Digest;
+use crate::rules::Rendered;
 
 /// An offset in the database's log. Positions are comparable only within one [`Session::identity`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +28,8 @@ pub struct Session {
     pub schemas: Vec<Digest>,
     /// The earliest position from which the log can be replayed.
     pub oldest: Position,
+    /// Where a stream starts while the checkpoints cannot be read. None is the present.
+    pub fallback: Option<Position>,
     pub present: Sample,
     /// Does the log contain the changes of every rule's table?
     pub is_complete: bool,
@@ -56,6 +59,8 @@ pub struct Changes {
     /// With these changes, those of all transactions before this position have been delivered. It never exceeds the
     /// newest sample.
     pub reached: Option<Position>,
+    /// What the source needs besides that position to resume there, without spaces. The checkpoints store it.
+    pub bookmark: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,10 +82,33 @@ pub enum Cause {
     SchemaChanged,
     Truncate,
     UnknownKeys,
+    Cascade,
+    Statement,
+    XaCommit,
+}
+
+impl Changes {
+    pub(crate) fn add(&mut self, rule: usize, key: Rendered) {
+        match key {
+            Rendered::Key(name) => self.keys.push(Key { rule, name }),
+            Rendered::NoKey => {}
+            Rendered::Outside => self.skipped.push(rule),
+            Rendered::Unknown => {
+                self.purges.insert((rule, Cause::UnknownKeys));
+            }
+        }
+    }
+
+    pub(crate) fn add_update(&mut self, rule: usize, old: Rendered, new: Rendered) {
+        if old != new {
+            self.add(rule, old);
+        }
+        self.add(rule, new);
+    }
 }
 
 impl Cause {
-    pub const ALL: [Cause; 9] = [
+    pub const ALL: [Cause; 12] = [
         Cause::NoCheckpoint,
         Cause::NewRule,
         Cause::DatabaseChanged,
@@ -90,6 +118,9 @@ impl Cause {
         Cause::SchemaChanged,
         Cause::Truncate,
         Cause::UnknownKeys,
+        Cause::Cascade,
+        Cause::Statement,
+        Cause::XaCommit,
     ];
 
     /// The label in metrics and in JSON.
@@ -104,6 +135,9 @@ impl Cause {
             Cause::SchemaChanged => "schema-changed",
             Cause::Truncate => "truncate",
             Cause::UnknownKeys => "unknown-keys",
+            Cause::Cascade => "cascade",
+            Cause::Statement => "statement",
+            Cause::XaCommit => "xa-commit",
         }
     }
 
@@ -111,13 +145,18 @@ impl Cause {
         match self {
             Cause::NoCheckpoint => "a master has no checkpoint",
             Cause::NewRule => "a rule is new or has changed",
-            Cause::DatabaseChanged => "the database has failed over, or has another publication",
+            Cause::DatabaseChanged => "the database has failed over, or has another log or publication",
             Cause::SlotsMoved => "slots of the cache have moved since the checkpoints were written",
             Cause::LogUnavailable => "the log cannot be replayed from the checkpoints",
             Cause::ReplicaLost => "a read replica may have restarted from an earlier position",
             Cause::SchemaChanged => "a table's columns, partitions or publication have changed",
             Cause::Truncate => "a table was truncated",
             Cause::UnknownKeys => "the log lacks a column that a key needs; run `russet invalidator check`",
+            Cause::Cascade => "a foreign key may have cascaded, which the log omits",
+            Cause::Statement => "a statement that may change a rule's table was logged as text instead of rows",
+            Cause::XaCommit => {
+                "an XA transaction has committed that was too large, or prepared before the stream began"
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use super::postgres::Postgres;
-use super::{ITEM_RULE, ITEMS, Scene, Setup};
+use super::{Database, ITEM_RULE, ITEMS, Scene, Setup};
 use crate::client::{Conn, Reply};
 use crate::server::Server;
 use crate::six::RUSSET;

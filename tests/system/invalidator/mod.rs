@@ -1,14 +1,16 @@
-//! `russet invalidator` between a real PostgreSQL and real servers.
+//! `russet invalidator` between a real database and real servers. What all databases share is tested with PostgreSQL.
 
 mod faults;
 mod logins;
+mod mysql;
 mod postgres;
 mod rows;
 mod safety;
+mod session;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
@@ -23,6 +25,16 @@ const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY, version int NOT NUL
                      INSERT INTO items SELECT generate_series(0, 199); CREATE PUBLICATION russet FOR TABLE items";
 const ITEM_RULE: &str = "[[rule]]\ntable = 'public.items'\nkeys = ['item:${id}']\npurge = ['item:']\n";
 
+trait Database {
+    /// A private directory.
+    fn dir(&self) -> &Path;
+
+    fn url(&self, user: &str) -> String;
+
+    /// Runs each statement in a transaction of its own, unless it begins one.
+    fn ask(&self, sql: &str) -> String;
+}
+
 /// The invalidator's file.
 struct Setup {
     path: PathBuf,
@@ -35,23 +47,27 @@ struct Running {
 }
 
 /// A database and one server.
-struct Scene {
-    database: Postgres,
+struct Scene<D = Postgres> {
+    database: D,
     server: Server,
     setup: Setup,
 }
 
 impl Setup {
-    fn new(database: &Postgres, text: &str) -> Setup {
-        let path = database.dir.join(format!("invalidator-{}.toml", free_port()));
+    fn new(database: &impl Database, text: &str) -> Setup {
+        let path = database.dir().join(format!("invalidator-{}.toml", free_port()));
         std::fs::write(&path, text).expect("a file");
-        Setup { path, variables: vec![("HOME", database.dir.display().to_string())] }
+        Setup { path, variables: vec![("HOME", database.dir().display().to_string())] }
     }
 
     fn edit(&self, old: &str, new: &str) {
         let text = std::fs::read_to_string(&self.path).expect("the file");
         assert!(text.contains(old), "{old}");
         std::fs::write(&self.path, text.replacen(old, new, 1)).expect("the file");
+    }
+
+    fn append(&self, lines: &str) {
+        std::fs::write(&self.path, std::fs::read_to_string(&self.path).expect("the file") + lines).expect("the file");
     }
 
     /// `words` has the subcommand and its options.
@@ -86,7 +102,7 @@ impl Setup {
     }
 
     /// Runs the SQL that `check` prints, and returns it.
-    fn apply_advice(&self, database: &Postgres) -> String {
+    fn apply_advice(&self, database: &impl Database) -> String {
         let (_, result) = self.run("check");
         let statements: Vec<String> = serde_json::from_value(result["sql"].clone()).expect("statements");
         database.ask(&statements.join("\n"));
@@ -138,15 +154,19 @@ impl Running {
 }
 
 impl Scene {
-    /// `file` follows the file's two addresses.
     fn new(schema: &str, file: &str) -> Option<Scene> {
-        let database = Postgres::start()?;
+        Some(Scene::with(Postgres::start()?, "postgres", schema, file))
+    }
+}
+
+impl<D: Database> Scene<D> {
+    /// `file` follows the file's two addresses.
+    fn with(database: D, user: &str, schema: &str, file: &str) -> Scene<D> {
         database.ask(schema);
         let server = Server::start(RUSSET, &[]);
-        let addresses =
-            format!("database = '{}'\ncache = 'redis://127.0.0.1:{}'\n", database.url("postgres"), server.port());
+        let addresses = format!("database = '{}'\ncache = 'redis://127.0.0.1:{}'\n", database.url(user), server.port());
         let setup = Setup::new(&database, &(addresses + file));
-        Some(Scene { database, server, setup })
+        Scene { database, server, setup }
     }
 
     fn ask(&self, words: &[&str]) -> Reply {

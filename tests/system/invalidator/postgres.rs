@@ -1,29 +1,24 @@
 //! A private PostgreSQL server from the directory `RUSSET_TEST_POSTGRES`, and sessions with it through psql.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
 
+use super::Database;
+use super::session::{END_OF_REPLY, Session};
 use crate::environment;
 use crate::server::{ServerProcess, free_port, signal};
 use crate::wait::wait_until;
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
-const END_OF_REPLY: &str = "end of reply";
 
 pub struct Postgres {
     programs: PathBuf,
     pub dir: PathBuf,
     pub port: u16,
     process: Option<ServerProcess>,
-}
-
-pub struct Session {
-    psql: Child,
-    output: BufReader<ChildStdout>,
 }
 
 impl Postgres {
@@ -58,10 +53,6 @@ impl Postgres {
         self.restart();
     }
 
-    pub fn url(&self, user: &str) -> String {
-        format!("postgres://{user}@127.0.0.1:{}/postgres", self.port)
-    }
-
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
@@ -84,7 +75,7 @@ impl Postgres {
         let mut command = self.command("postgres");
         command.args(["-p", &self.port.to_string()]);
         self.process = Some(ServerProcess::spawn(command));
-        wait_until("PostgreSQL accepts connections", || Session::open(self).try_ask("SELECT 1").is_some());
+        wait_until("PostgreSQL accepts connections", || self.session().try_ask("SELECT 1").is_some());
     }
 
     /// `INT` is a fast shutdown, and `QUIT` an immediate one.
@@ -97,10 +88,14 @@ impl Postgres {
         }
     }
 
-    /// Runs each statement in a transaction of its own, unless it begins one.
-    #[track_caller]
-    pub fn ask(&self, sql: &str) -> String {
-        Session::open(self).ask(sql)
+    pub fn session(&self) -> Session {
+        psql(&self.programs, &self.url("postgres"))
+    }
+
+    /// Opens sessions without borrowing the server.
+    pub fn opener(&self, url: String) -> impl Fn() -> Session + Sync + use<> {
+        let programs = self.programs.clone();
+        move || psql(&programs, &url)
     }
 
     pub fn set(&self, name: &str, value: &str) {
@@ -126,6 +121,21 @@ impl Postgres {
     }
 }
 
+impl Database for Postgres {
+    fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn url(&self, user: &str) -> String {
+        format!("postgres://{user}@127.0.0.1:{}/postgres", self.port)
+    }
+
+    #[track_caller]
+    fn ask(&self, sql: &str) -> String {
+        self.session().ask(sql)
+    }
+}
+
 impl Drop for Postgres {
     fn drop(&mut self) {
         self.stop("QUIT");
@@ -133,60 +143,10 @@ impl Drop for Postgres {
     }
 }
 
-impl Session {
-    pub fn open(server: &Postgres) -> Session {
-        Session::at(&server.programs, &server.url("postgres"))
-    }
-
-    /// Opens sessions without borrowing the server.
-    pub fn opener(server: &Postgres, url: String) -> impl Fn() -> Session + Send + use<> {
-        let programs = server.programs.clone();
-        move || Session::at(&programs, &url)
-    }
-
-    #[track_caller]
-    pub fn ask(&mut self, sql: &str) -> String {
-        let Some(reply) = self.try_ask(sql) else { panic!("{sql}: {}", self.errors()) };
-        reply
-    }
-
-    /// None after an error, which ends the session.
-    pub fn try_ask(&mut self, sql: &str) -> Option<String> {
-        self.send(sql)?;
-        self.reply()
-    }
-
-    pub fn send(&mut self, sql: &str) -> Option<()> {
-        writeln!(self.psql.stdin.as_mut()?, "{sql};\n\\echo {END_OF_REPLY}").ok()
-    }
-
-    pub fn reply(&mut self) -> Option<String> {
-        let mut lines = Vec::new();
-        loop {
-            match (&mut self.output).lines().next()?.ok()? {
-                line if line == END_OF_REPLY => return Some(lines.join("\n")),
-                line => lines.push(line),
-            }
-        }
-    }
-
-    fn at(programs: &Path, url: &str) -> Session {
-        let mut psql = Command::new(programs.join("psql"));
-        psql.env_clear().env("PGCLIENTENCODING", "UTF8").args(["-XqAt", "-v", "ON_ERROR_STOP=1", url]);
-        let mut psql = psql.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("psql");
-        Session { output: BufReader::new(psql.stdout.take().expect("a pipe")), psql }
-    }
-
-    fn errors(&mut self) -> String {
-        std::io::read_to_string(self.psql.stderr.take().expect("a pipe")).expect("text")
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        let _ = self.psql.kill();
-        let _ = self.psql.wait();
-    }
+fn psql(programs: &Path, url: &str) -> Session {
+    let mut psql = Command::new(programs.join("psql"));
+    psql.env_clear().env("PGCLIENTENCODING", "UTF8").args(["-XqAt", "-v", "ON_ERROR_STOP=1", url]);
+    Session::spawn(psql, format!("\\echo {END_OF_REPLY}"))
 }
 
 fn give_to_server(path: &Path) {

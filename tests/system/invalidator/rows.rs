@@ -1,7 +1,6 @@
 //! Which keys each kind of change deletes, and which it leaves.
 
-use super::postgres::Session;
-use super::{ITEM_RULE, ITEMS, Scene};
+use super::{Database, ITEM_RULE, ITEMS, Scene};
 use crate::wait::wait_until;
 
 #[test]
@@ -98,7 +97,7 @@ fn a_key_is_deleted_only_when_its_commit_is_visible() {
     let Some(scene) = Scene::new(ITEMS, ITEM_RULE) else { return };
     let mut running = scene.setup.start();
     scene.database.set("synchronous_standby_names", "absent");
-    let mut writer = Session::open(&scene.database);
+    let mut writer = scene.database.session();
     let is_stalled = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     let has_sent = "SELECT sent_lsn >= pg_current_wal_flush_lsn() FROM pg_stat_replication";
     scene.fill(&["item:1"]);

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{ITEM_RULE, ITEMS, Scene};
+use super::{Database, ITEM_RULE, ITEMS, Scene};
 use crate::client::Reply;
 use crate::environment;
 use crate::server::{Server, signal};

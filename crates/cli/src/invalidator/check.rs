@@ -3,14 +3,14 @@
 use std::fmt::Write;
 
 use russet_invalidator::checkpoint::{NO_VALUE, PREFIX, SCRIPT};
-use russet_invalidator::postgres::{Problem, script, server_problems, table_problems};
 use russet_invalidator::rules::{BoundRule, Rendered, Rule, Value};
+use russet_invalidator::{Problem, script};
 use serde::Serialize;
 use serde_json::json;
 
 use super::Setup;
 use super::cache::{Owner, purge};
-use super::postgres::{Control, Mode, Probe, Replica};
+use super::database::{Primary, Replica, open_primary};
 use super::scan::{Census, UNUSED_SUFFIX, example, glob_escape};
 use crate::admin::check::Severity;
 use crate::admin::{Client, Error, Frame, FrameExt, Result};
@@ -23,8 +23,6 @@ use crate::output::{Outcome, counted, wrap};
 const SAMPLED_ROWS: usize = 100;
 /// The search for a similar key reads this many pages of a thousand keys.
 const SIMILARITY_PAGES_MAX: usize = 100;
-/// SQLSTATE of a missing privilege.
-const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 #[derive(Default)]
 struct Report {
@@ -51,7 +49,7 @@ struct TemplateReport {
     matching: Option<u64>,
 }
 
-pub(super) async fn run(setup: &Setup) -> Result<Outcome> {
+pub(super) async fn run<P: Primary>(setup: &Setup) -> Result<Outcome> {
     let mut report = Report::default();
     for rule in setup.settings.rules.iter().filter(|rule| !rule.purges_other_keys) {
         for prefix in rule.wide_prefixes() {
@@ -63,7 +61,7 @@ pub(super) async fn run(setup: &Setup) -> Result<Outcome> {
             report.problems.push(Problem::new(Severity::Warning, "wide-prefix", message));
         }
     }
-    let bound = match check_database(setup, &mut report).await {
+    let bound = match check_database::<P>(setup, &mut report).await {
         Ok(bound) => Some(bound),
         Err(error) => {
             report.fail("database", error.with_hint("The rules and their keys were not checked."));
@@ -77,30 +75,27 @@ pub(super) async fn run(setup: &Setup) -> Result<Outcome> {
 }
 
 /// Returns each rule that suits its table.
-async fn check_database(setup: &Setup, report: &mut Report) -> Result<Vec<Option<BoundRule>>> {
+async fn check_database<P: Primary>(setup: &Setup, report: &mut Report) -> Result<Vec<Option<BoundRule>>> {
     let settings = &setup.settings;
-    let mut control = Control::open(&setup.database, settings).await?;
-    let Probe { server, catalog, .. } = control.probe().await?;
-    report.problems.extend(server_problems(&server, settings));
-    match setup.database.connect(control.host(), Mode::Replication).await {
-        Ok(_) => {}
-        Err(error) if error.code() == INSUFFICIENT_PRIVILEGE => {
-            let problem = Problem::new(Severity::Critical, "replication-login", error.message);
-            report.problems.push(problem.with_sql(format!("ALTER ROLE {} REPLICATION;", server.user)));
-        }
+    let mut primary: P = open_primary(&setup.database, settings).await?;
+    let catalog = primary.probe(settings).await?.catalog;
+    report.problems.extend(primary.server_problems(settings));
+    match primary.replication_problem(&setup.database).await {
+        Ok(problem) => report.problems.extend(problem),
         Err(error) => report.fail("replication-login", error),
     }
-    report.problems.extend(table_problems(&server, &catalog, settings));
+    report.problems.extend(primary.table_problems(&catalog, settings));
     for login in &setup.replicas {
-        if let Err(error) = async { Replica::open(login, &server).await?.replayed().await }.await {
+        if let Err(error) = async { P::Replica::open(login, &primary.lineage()).await?.replayed().await }.await {
             report.fail("replica", error);
         }
     }
     let mut bound = Vec::new();
     for (index, rule) in settings.rules.iter().enumerate() {
-        bound.push(catalog.bind(index, rule).ok());
-        let (Some(rule), Some(table)) = (&bound[index], catalog.table_name(index)) else { continue };
-        let rows = match control.sample_rows(table, &rule.rule.columns(), SAMPLED_ROWS).await {
+        bound.push(P::bind(&catalog, index, rule).ok());
+        let Some(rule) = &bound[index] else { continue };
+        let table = &rule.rule.table;
+        let rows = match primary.sample_rows(&catalog, index, &rule.rule, SAMPLED_ROWS).await {
             Err(error) if !error.is_connection_failure() => {
                 let message = format!("no rows of {table} were sampled, which only `check` needs: {error}");
                 report.problems.push(Problem::new(Severity::Notice, "not-checked", message));

@@ -1,35 +1,41 @@
-//! `russet invalidator drop`. The slot is removed even if the cache is gone, because it retains the database's log.
+//! `russet invalidator drop`. PostgreSQL's slot is removed even if the cache is gone, because it retains the database's
+//! log.
 
 use russet_invalidator::checkpoint;
+use russet_invalidator::target::Protocol;
 
 use super::Setup;
 use super::cache::purge;
-use super::postgres::Control;
+use super::database::{Primary, open_primary};
 use crate::admin::{Error, Result, bail};
 use crate::output::{Outcome, counted};
 use crate::session::Options;
 
-pub(super) async fn run(setup: &Setup, options: &Options) -> Result<Outcome> {
+pub(super) async fn run<P: Primary>(setup: &Setup, options: &Options) -> Result<Outcome> {
     let name = &setup.settings.name;
-    let mut control = Control::open(&setup.database, &setup.settings).await?;
-    let has_slot = control.has_own_slot(&setup.settings)?;
-    if !control.try_lock(name).await? {
+    let mut primary: P = open_primary(&setup.database, &setup.settings).await?;
+    let has_slot = primary.has_slot(&setup.settings)?;
+    if !primary.try_lock(name).await? {
         bail!("an invalidator is running; stop all its instances first");
     }
     let prefix = checkpoint::key_prefix(name);
-    let mut plan = Vec::from_iter(has_slot.then(|| format!("drop the replication slot {name} on {}", control.host())));
+    let mut plan = Vec::from_iter(has_slot.then(|| format!("drop the replication slot {name} on {}", primary.host())));
     plan.push(format!("delete the checkpoints {prefix}* from the cache"));
     if let Some(outcome) = options.confirm(&plan)? {
         return Ok(outcome);
     }
     if has_slot {
-        control.drop_slot(name).await?;
+        primary.drop_slot(name).await?;
     }
-    let slot = if has_slot { format!("Dropped the slot {name}") } else { format!("The slot {name} does not exist") };
+    let slot = match setup.database.target.protocol {
+        Protocol::Postgres if has_slot => format!("Dropped the slot {name}. The publication remains."),
+        Protocol::Postgres => format!("The slot {name} does not exist."),
+        Protocol::Mysql => "The database keeps nothing for the invalidator.".to_owned(),
+    };
     let count = delete_checkpoints(setup, &prefix).await.map_err(|error: Error| {
-        error.with_hint(&format!("{slot}, but checkpoints may remain. They take a few hundred bytes on each master."))
+        error.with_hint(&format!("{slot} Checkpoints may remain. They take a few hundred bytes on each master."))
     })?;
-    let text = format!("{slot}. Deleted {}. The publication remains.", counted(count, "checkpoint"));
+    let text = format!("{slot} Deleted {}.", counted(count, "checkpoint"));
     Ok(Outcome::message(text).with("dropped_slot", has_slot).with("deleted_checkpoints", count))
 }
 

@@ -14,8 +14,9 @@ use russet_invalidator::{Deployment, Engine, TICK_US};
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
+use super::database::Primary;
 use super::driver::{Driver, Task};
-use super::{Setup, http, postgres};
+use super::{Setup, http, source};
 use crate::admin::Result;
 use crate::admin::address::Address;
 use crate::base::MonoTime;
@@ -27,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const SENTINEL_INTERVAL: Duration = Duration::from_millis(250);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(setup: Setup, http_address: Option<&Address>) -> Result<Outcome> {
+pub(super) async fn run<P: Primary>(setup: Setup, http_address: Option<&Address>) -> Result<Outcome> {
     let is_stopping = signals::flag(&[libc::SIGTERM, libc::SIGINT]);
     // Like a server, the invalidator ignores SIGHUP.
     signals::flag(&[libc::SIGHUP]);
@@ -39,7 +40,7 @@ pub(super) async fn run(setup: Setup, http_address: Option<&Address>) -> Result<
     };
     // Nothing needs saving: the next start replays from the checkpoints.
     let tasks = LocalSet::new();
-    let result = match tasks.run_until(select(pin!(work(setup, http_address)), pin!(stop))).await {
+    let result = match tasks.run_until(select(pin!(work::<P>(setup, http_address)), pin!(stop))).await {
         Either::Left((Err(error), _)) => Err(error),
         Either::Right(_) => Ok(Outcome::message("The invalidator has stopped.".to_owned())),
     };
@@ -47,7 +48,7 @@ pub(super) async fn run(setup: Setup, http_address: Option<&Address>) -> Result<
     result
 }
 
-async fn work(setup: Setup, http_address: Option<&Address>) -> Result<Infallible> {
+async fn work<P: Primary>(setup: Setup, http_address: Option<&Address>) -> Result<Infallible> {
     let published = Rc::new(OnceCell::new());
     let _endpoint = match http_address {
         Some(address) => Some(Task::spawn(http::serve(http::listen(address).await?, published.clone()))),
@@ -59,7 +60,7 @@ async fn work(setup: Setup, http_address: Option<&Address>) -> Result<Infallible
     let driver = published.get_or_init(|| Rc::new(Driver::new(setup, engine)));
     let _sentinels = Task::spawn(watch_sentinels(driver.clone()));
     let _logins = Task::spawn(reload_logins(driver.clone()));
-    match select(pin!(postgres::follow(driver)), pin!(tick(driver))).await {
+    match select(pin!(source::follow::<P>(driver)), pin!(tick(driver))).await {
         Either::Left((result, _)) => result,
     }
 }

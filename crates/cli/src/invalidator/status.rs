@@ -1,13 +1,13 @@
 //! `russet invalidator status`: compares the checkpoints with the database. It needs no running invalidator.
 
+use russet_invalidator::Problem;
 use russet_invalidator::checkpoint::Basis;
-use russet_invalidator::postgres::{Problem, format_position, table_problems};
 use russet_invalidator::source::{Position, Sample};
 use serde_json::json;
 
 use super::Setup;
 use super::cache::{layout, read_checkpoints};
-use super::postgres::Control;
+use super::database::{Primary, open_primary};
 use crate::admin::{Client, Result, bail};
 use crate::output::{Outcome, counted};
 use crate::session::Options;
@@ -21,14 +21,14 @@ struct Status {
 }
 
 /// Without `--wait`, the goal is the start of the log. With it, a failover of the cache is waited for.
-pub(super) async fn run(setup: &Setup, options: &Options) -> Result<Outcome> {
+pub(super) async fn run<P: Primary>(setup: &Setup, options: &Options) -> Result<Outcome> {
     let deadline = options.explicit_deadline();
     let client = setup.cache.client();
-    let mut control = Control::open(&setup.database, &setup.settings).await?;
-    let goal = if options.has_wait() { control.mark_commits().await? } else { Position(0) };
+    let mut primary: P = open_primary(&setup.database, &setup.settings).await?;
+    let goal = if options.has_wait() { primary.mark_commits().await? } else { Position(0) };
     loop {
-        let cause = match observe(setup, &mut control, &client).await? {
-            Ok(status) if status.lowest.position >= goal => return Ok(status.outcome()),
+        let cause = match observe(setup, &mut primary, &client).await? {
+            Ok(status) if status.lowest.position >= goal => return Ok(status.outcome::<P>()),
             Ok(status) if status.is_running => format!("the checkpoints are {:.1} s behind", status.lag_seconds()),
             Ok(_) => "no invalidator is reading the log".to_owned(),
             Err(cause) => cause,
@@ -38,7 +38,11 @@ pub(super) async fn run(setup: &Setup, options: &Options) -> Result<Outcome> {
 }
 
 /// The inner error says why the lag is unknown for now.
-async fn observe(setup: &Setup, control: &mut Control, client: &Client) -> Result<std::result::Result<Status, String>> {
+async fn observe(
+    setup: &Setup,
+    primary: &mut impl Primary,
+    client: &Client,
+) -> Result<std::result::Result<Status, String>> {
     let settings = &setup.settings;
     let read_cache = async {
         let owners = setup.cache.owners(client).await?;
@@ -48,14 +52,13 @@ async fn observe(setup: &Setup, control: &mut Control, client: &Client) -> Resul
         Err(error) if error.is_transient() => return Ok(Err(error.message)),
         read => read?,
     };
-    let probe = control.probe().await?;
-    let problems = table_problems(&probe.server, &probe.catalog, settings);
+    let probe = primary.probe(settings).await?;
+    let problems = [primary.server_problems(settings), primary.table_problems(&probe.catalog, settings)].concat();
     if let Some(Problem { message, .. }) = problems.iter().find(|problem| problem.hides_changes()) {
         bail!("{message}; run `russet invalidator check`");
     }
-    let session = probe.catalog.session(&probe.server, Position(0), probe.sample, true);
-    let slot = probe.server.slot.as_ref();
-    let is_running = slot.is_some_and(|slot| slot.active_pid.is_some());
+    let session = primary.session(&probe.catalog, probe.sample, true);
+    let is_running = primary.is_followed(&settings.name).await?;
     let cause = match Basis::new(&session, layout, &settings.rules).coverage(&checkpoints) {
         Ok(coverage) if let Some(&(_, cause)) = coverage.outdated.first() => cause,
         Ok(coverage) => {
@@ -64,7 +67,7 @@ async fn observe(setup: &Setup, control: &mut Control, client: &Client) -> Resul
                 present: probe.sample,
                 master_count: checkpoints.len(),
                 is_running,
-                retained_log_bytes: slot.and_then(|slot| slot.retained_bytes),
+                retained_log_bytes: primary.retained_log_bytes(),
             }));
         }
         Err(cause) => cause,
@@ -79,8 +82,8 @@ impl Status {
         self.present.unix_ms.saturating_sub(self.lowest.unix_ms) as f64 / 1000.0
     }
 
-    fn outcome(&self) -> Outcome {
-        let position = format_position(self.lowest.position);
+    fn outcome<P: Primary>(&self) -> Outcome {
+        let position = P::format_position(self.lowest.position);
         let masters = counted(self.master_count, "master");
         let mut text = format!("The lag is {:.1} s: {masters} at position {position}.\n", self.lag_seconds());
         if let Some(bytes) = self.retained_log_bytes {

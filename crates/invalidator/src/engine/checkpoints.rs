@@ -34,7 +34,8 @@ impl Engine {
         if !self.masters.are_complete() {
             return;
         }
-        let value = Checkpoint { basis: Basis::new(session, self.masters.layout(), &self.rules), sample }.to_string();
+        let basis = Basis::new(session, self.masters.layout(), &self.rules);
+        let value = Checkpoint { basis, sample, bookmark: self.progress.bookmark().to_owned() }.to_string();
         self.delete_former_checkpoints();
         for master in self.masters.all.iter_mut().filter(|master| !master.is_writing) {
             let key = checkpoint::key(&self.name, &master.description.slots);

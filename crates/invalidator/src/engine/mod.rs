@@ -92,6 +92,7 @@ pub struct Engine {
     scout: Option<Scout>,
     session: Option<Session>,
     stream: Option<Stream>,
+    bookmark: String,
     recovery: Recovery,
     /// Numbers deletions and purges in the order of the log.
     next_serial: u64,
@@ -112,6 +113,7 @@ impl Engine {
             scout: None,
             session: None,
             stream: None,
+            bookmark: String::new(),
             recovery: Recovery::default(),
             next_serial: 0,
             deletions: Deletions::new(settings.delete_again_after_ms * 1000),
@@ -132,6 +134,11 @@ impl Engine {
     /// The stream that the source must read. Whenever it changes, the source abandons the previous one.
     pub fn stream(&self) -> Option<Stream> {
         self.stream
+    }
+
+    /// The [`Changes::bookmark`] of the position at which that stream starts.
+    pub fn bookmark(&self) -> &str {
+        &self.bookmark
     }
 
     /// May the source deliver more keys?
@@ -259,7 +266,7 @@ impl Engine {
             self.settle_purges();
         }
         if let Some(position) = changes.reached {
-            self.progress.reach(position, self.next_serial);
+            self.progress.reach(position, changes.bookmark, self.next_serial);
         }
     }
 

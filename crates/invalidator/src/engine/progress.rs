@@ -18,8 +18,8 @@ pub(super) struct Progress {
     /// The stream's latest report. It joins `marks` once per tick.
     latest: Option<Mark>,
     marks: VecDeque<Mark>,
-    /// The newest position of this stream whose deletions and purges have all finished.
-    finished: Option<Position>,
+    /// The newest mark of this stream whose deletions and purges have all finished.
+    finished: Option<Mark>,
     /// The samples beyond `finished`.
     samples: VecDeque<Sample>,
     /// The time of the newest sample that `finished` covers.
@@ -36,9 +36,10 @@ pub(super) struct Progress {
 }
 
 /// The log has been applied up to `position` once all serial numbers below `serial` have finished.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Mark {
     position: Position,
+    bookmark: String,
     serial: u64,
 }
 
@@ -72,26 +73,31 @@ impl Progress {
         push_bounded(&mut self.samples, sample);
     }
 
-    pub(super) fn reach(&mut self, position: Position, serial: u64) {
-        self.latest = Some(Mark { position, serial });
+    pub(super) fn reach(&mut self, position: Position, bookmark: String, serial: u64) {
+        self.latest = Some(Mark { position, bookmark, serial });
     }
 
     /// The newest position of the stream, whether or not its deletions have finished.
     pub(super) fn reached(&self) -> Option<Position> {
-        self.latest.map(|mark| mark.position)
+        self.latest.as_ref().map(|mark| mark.position)
     }
 
     /// What the next checkpoints may say, given the lowest serial number that has not finished.
     pub(super) fn advance(&mut self, unfinished: u64) -> Option<Sample> {
-        push_bounded(&mut self.marks, self.latest?);
+        push_bounded(&mut self.marks, self.latest.clone()?);
         while let Some(mark) = self.marks.pop_front_if(|mark| mark.serial <= unfinished) {
-            self.finished = Some(mark.position);
+            self.finished = Some(mark);
         }
-        let position = self.finished?;
+        let position = self.finished.as_ref()?.position;
         while let Some(sample) = self.samples.pop_front_if(|sample| sample.position <= position) {
             self.finished_ms = sample.unix_ms;
         }
         Some(Sample { position, unix_ms: self.finished_ms })
+    }
+
+    /// That of the position which `advance` has returned.
+    pub(super) fn bookmark(&self) -> &str {
+        self.finished.as_ref().map_or("", |mark| &mark.bookmark)
     }
 
     /// Records what all checkpoints have reached.

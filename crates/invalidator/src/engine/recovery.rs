@@ -90,7 +90,7 @@ impl Engine {
     pub(super) fn try_recovery(&mut self) {
         let Some(session) = &self.session else { return };
         if self.stream.is_none() && self.now.since(self.recovery.session_began_at) > PATIENCE_US {
-            self.begin_stream(Some(session.oldest), BTreeMap::new());
+            self.begin_stream(session.fallback, BTreeMap::new());
         }
         let is_due = matches!(self.recovery.phase, Phase::Broken) && self.now >= self.recovery.next_attempt_at;
         if is_due && self.masters.are_complete() {
@@ -164,11 +164,12 @@ impl Engine {
             self.replayable_coverage(session, &checkpoints)
         };
         match coverage {
-            Ok(Coverage { lowest, outdated }) => {
+            Ok(Coverage { lowest, bookmark, outdated }) => {
                 self.links.push(Action::Notice("Replaying the log from the checkpoints".to_owned()));
                 self.progress.begin_stream(Some(lowest));
                 let mut purges = self.recovery.owed_purges.clone();
                 purges.extend(outdated);
+                self.bookmark = bookmark;
                 self.begin_stream(Some(lowest.position), purges);
             }
             Err(cause) => {

@@ -160,7 +160,8 @@ impl Catalog {
         ]);
         let options = publication.map_or("", |publication| &publication.version);
         let schema_of = |table: &Option<Table>| Digest::of(table.iter().flat_map(|table| table.fingerprint(options)));
-        Session { identity, schemas: self.tables.iter().map(schema_of).collect(), oldest, present, is_complete }
+        let schemas = self.tables.iter().map(schema_of).collect();
+        Session { identity, schemas, oldest, fallback: Some(oldest), present, is_complete }
     }
 
     /// # Errors

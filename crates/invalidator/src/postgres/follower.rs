@@ -4,36 +4,29 @@
 use std::collections::BTreeMap;
 
 use super::catalog::{Catalog, TableRule};
-use super::pgoutput::{DecodeError, Message, Operation, RelationColumn};
-use super::visibility::{Obstacle, Visibility};
+use super::pgoutput::{Message, Operation, RelationColumn};
+use super::visibility::{Snapshot, Visibility};
 use crate::base::MonoTime;
-use crate::rules::{BoundRule, Rendered, Rule, Value};
-use crate::source::{Cause, Changes, Key, Position};
+use crate::follower::{DecodeError, Follower, Obstacle, Stop};
+use crate::replicas::Replicas;
+use crate::rules::{BoundRule, Rule, Value};
+use crate::source::{Cause, Changes, Position};
 
-const COPY_DATA: u8 = b'd';
+/// The tag of the stream's messages. Errors and notices have others.
+pub const COPY_DATA: u8 = b'd';
 /// A message's tag and length. The length counts itself.
 const HEADER_BYTES: usize = 5;
 /// PostgreSQL's own limit.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-pub struct Follower {
-    pub visibility: Visibility,
+pub struct PgoutputFollower {
+    visibility: Visibility,
     rules: Vec<TableRule>,
     /// By the OID of each table or partition that has a rule.
     relations: BTreeMap<u32, Vec<Binding>>,
     transaction: Option<Transaction>,
     /// All commits before this position have been delivered.
     streamed: Position,
-}
-
-/// Why [`Follower::consume`] has returned.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Stop {
-    NeedsInput,
-    /// The next message belongs to a transaction that this server cannot see yet.
-    Blocked(Obstacle),
-    /// The next message is no part of the stream, such as an error or a notice.
-    OtherMessage,
 }
 
 /// A rule on one table or partition.
@@ -55,25 +48,25 @@ struct Transaction {
     is_visible: bool,
 }
 
-impl Follower {
+impl PgoutputFollower {
     /// Follows a stream that starts at `from`.
-    pub fn new(rules: &[Rule], catalog: &Catalog, visibility: Visibility, from: Position) -> Follower {
+    pub fn new(rules: &[Rule], catalog: &Catalog, visibility: Visibility, from: Position) -> PgoutputFollower {
         let mut relations: BTreeMap<u32, Vec<Binding>> = BTreeMap::new();
         for (rule, table) in catalog.tables.iter().enumerate() {
             for relation in table.iter().flat_map(|table| &table.relations) {
                 relations.entry(relation.oid).or_default().push(Binding { rule, columns: Vec::new() });
             }
         }
-        Follower { visibility, rules: catalog.table_rules(rules), relations, transaction: None, streamed: from }
+        PgoutputFollower { visibility, rules: catalog.table_rules(rules), relations, transaction: None, streamed: from }
     }
 
-    /// Decodes the complete messages at the start of `input`, and removes them from it.
+    /// Decodes the complete messages at the start of `input`, and removes them from it. Stops at a message that is no
+    /// part of the stream.
     pub fn consume(&mut self, now: MonoTime, input: &mut &[u8], changes: &mut Changes) -> Result<Stop, DecodeError> {
         loop {
-            let Some(&[tag, length @ ..]) = input.first_chunk::<HEADER_BYTES>() else { return Ok(Stop::NeedsInput) };
-            if tag != COPY_DATA {
-                return Ok(Stop::OtherMessage);
-            }
+            let Some(&[COPY_DATA, length @ ..]) = input.first_chunk::<HEADER_BYTES>() else {
+                return Ok(Stop::NeedsInput);
+            };
             let length = (u32::from_be_bytes(length) as usize).saturating_add(1);
             if !(HEADER_BYTES..=MESSAGE_BYTES_MAX).contains(&length) {
                 return Err(DecodeError("a message has an invalid length"));
@@ -84,12 +77,6 @@ impl Follower {
             }
             *input = rest;
         }
-    }
-
-    /// Adds the stream's progress to the changes that `consume` has returned so far.
-    pub fn report(&mut self, now: MonoTime, changes: &mut Changes) {
-        changes.is_settled = self.visibility.is_settled(now);
-        changes.reached = self.visibility.reached(self.streamed);
     }
 
     /// Returns the obstacle if the message must be applied again later.
@@ -153,6 +140,33 @@ impl Follower {
     }
 }
 
+impl Follower for PgoutputFollower {
+    type Snapshot = Snapshot;
+    type Progress = Position;
+
+    fn handle_snapshot(&mut self, snapshot: Snapshot) {
+        self.visibility.handle_snapshot(snapshot);
+    }
+
+    fn handle_inspection(&mut self, snapshot: Snapshot, end_of_log: Position) {
+        self.visibility.handle_inspection(snapshot, end_of_log);
+    }
+
+    fn replicas(&mut self) -> &mut Replicas<Position> {
+        &mut self.visibility.replicas
+    }
+
+    fn report(&mut self, now: MonoTime, changes: &mut Changes) {
+        changes.is_settled = self.visibility.is_settled(now);
+        changes.reached = self.visibility.reached(self.streamed);
+    }
+
+    fn awaited_transaction(&self) -> Option<String> {
+        let xid = self.visibility.awaited_xid()?;
+        Some(format!("transaction {xid}; see pg_stat_activity and pg_prepared_xacts"))
+    }
+}
+
 impl Binding {
     /// Adds the keys of the old row and of the new row. `rule` is None if it does not suit the table.
     fn derive_keys(&self, rule: Option<&BoundRule>, operation: &Operation, changes: &mut Changes) {
@@ -163,8 +177,10 @@ impl Binding {
         for template in 0..rule.rule.templates.len() {
             let old_key = |row| rule.render(template, |column| self.old_value(row, column));
             match operation {
-                Operation::Insert { new } => self.add(rule.render(template, |column| self.value(new, column)), changes),
-                Operation::Delete { old } => self.add(old_key(old), changes),
+                Operation::Insert { new } => {
+                    changes.add(self.rule, rule.render(template, |column| self.value(new, column)));
+                }
+                Operation::Delete { old } => changes.add(self.rule, old_key(old)),
                 Operation::Update { old, new } => {
                     // Without an old row, the columns of the identity have kept their values.
                     let old = old.as_ref().unwrap_or(new);
@@ -172,23 +188,8 @@ impl Binding {
                         Value::Unknown => self.old_value(old, column),
                         value => value,
                     });
-                    let old_key = old_key(old);
-                    if old_key != new_key {
-                        self.add(old_key, changes);
-                    }
-                    self.add(new_key, changes);
+                    changes.add_update(self.rule, old_key(old), new_key);
                 }
-            }
-        }
-    }
-
-    fn add(&self, key: Rendered, changes: &mut Changes) {
-        match key {
-            Rendered::Key(name) => changes.keys.push(Key { rule: self.rule, name }),
-            Rendered::NoKey => {}
-            Rendered::Outside => changes.skipped.push(self.rule),
-            Rendered::Unknown => {
-                changes.purges.insert((self.rule, Cause::UnknownKeys));
             }
         }
     }

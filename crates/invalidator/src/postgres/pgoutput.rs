@@ -1,7 +1,6 @@
 //! The messages of a replication stream, and within them those of `pgoutput` in protocol version 1 with text values.
 
-use std::fmt;
-
+use crate::follower::DecodeError;
 use crate::rules::Value;
 use crate::source::Position;
 
@@ -66,9 +65,6 @@ pub(super) enum Operation<'a> {
         old: Vec<Value<'a>>,
     },
 }
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DecodeError(pub(super) &'static str);
 
 struct Reader<'a>(&'a [u8]);
 
@@ -210,11 +206,5 @@ impl<'a> Reader<'a> {
 
     fn position(&mut self) -> Result<Position, DecodeError> {
         self.array().map(u64::from_be_bytes).map(Position)
-    }
-}
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
     }
 }

@@ -6,62 +6,14 @@
 use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{APPLICATION_NAME, Catalog, Relation, Server, Table};
-use crate::Settings;
 use crate::admin::check::Severity;
 use crate::rules::Rule;
+use crate::{Problem, Settings};
 
 const VERSION_MIN: u32 = 140_000;
 /// From this version on, generated columns can be published, and must be if the replica identity contains them.
 const GENERATED_COLUMNS_VERSION: u32 = 180_000;
 const PUBLISH_GENERATED: &str = "publish_generated_columns = stored";
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// `run` does not start with a critical problem.
-    pub severity: Severity,
-    pub code: &'static str,
-    pub message: String,
-    sql: Vec<String>,
-    /// Statements that lock tables, and are harmless only together.
-    transaction: Vec<String>,
-}
-
-impl Problem {
-    pub fn new(severity: Severity, code: &'static str, message: String) -> Problem {
-        Problem { severity, code, message, sql: Vec::new(), transaction: Vec::new() }
-    }
-
-    pub fn with_sql(mut self, statement: impl Into<String>) -> Problem {
-        self.sql.push(statement.into());
-        self
-    }
-
-    /// Can rows change without the stream showing it? Other problems of a table only cause purges.
-    pub fn hides_changes(&self) -> bool {
-        matches!(self.code, "table" | "publication")
-    }
-
-    fn with_transaction(mut self, statement: String) -> Problem {
-        self.transaction.push(statement);
-        self
-    }
-
-    fn critical(code: &'static str, message: String) -> Problem {
-        Problem::new(Severity::Critical, code, message)
-    }
-}
-
-/// The statements that solve the problems. The timeout keeps the application from queueing behind a lock that waits.
-pub fn script(problems: &[Problem]) -> Vec<&str> {
-    let mut statements: Vec<&str> = problems.iter().flat_map(|problem| &problem.sql).map(String::as_str).collect();
-    let transaction: Vec<&str> = problems.iter().flat_map(|problem| &problem.transaction).map(String::as_str).collect();
-    if !transaction.is_empty() {
-        statements.extend(["BEGIN;", "SET LOCAL lock_timeout = '2s';"]);
-        statements.extend(transaction);
-        statements.push("COMMIT;");
-    }
-    statements
-}
 
 pub fn server_problems(server: &Server, settings: &Settings) -> Vec<Problem> {
     let mut problems = Vec::new();

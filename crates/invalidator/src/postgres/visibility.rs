@@ -2,10 +2,9 @@
 //! filled with the old row again.
 
 use crate::base::MonoTime;
+use crate::follower::Obstacle;
+use crate::replicas::Replicas;
 use crate::source::Position;
-
-/// A read replica that has made no progress for this long, while a transaction waits for it, is left behind.
-const STALL_US: u64 = 5_000_000;
 
 /// The result of `pg_current_snapshot()` on the primary.
 #[derive(Clone, Debug, Default)]
@@ -17,18 +16,11 @@ pub struct Snapshot {
     running: Vec<u64>,
 }
 
-/// The server that cannot see a transaction yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    Primary,
-    Replica(usize),
-}
-
 pub struct Visibility {
     snapshot: Option<Snapshot>,
     /// The catalog was read after the log had reached this position, and showed no change.
     inspected: Position,
-    replicas: Vec<Replica>,
+    pub(super) replicas: Replicas<Position>,
     barrier: Option<Barrier>,
 }
 
@@ -39,14 +31,6 @@ struct Barrier {
     /// The replicas have reached this position, which is the end of the log when those transactions have ended.
     position: Position,
     has_ended: bool,
-}
-
-#[derive(Clone)]
-struct Replica {
-    replayed: Position,
-    advanced_at: MonoTime,
-    /// Set once keys have been deleted without this replica: it has caught up when it reaches this position.
-    goal: Option<Position>,
 }
 
 impl Snapshot {
@@ -67,8 +51,8 @@ impl Snapshot {
 
 impl Visibility {
     pub fn new(now: MonoTime, replica_count: usize) -> Visibility {
-        let replica = Replica { replayed: Position(0), advanced_at: now, goal: None };
-        Visibility { snapshot: None, inspected: Position(0), replicas: vec![replica; replica_count], barrier: None }
+        let replicas = Replicas::new(now, replica_count);
+        Visibility { snapshot: None, inspected: Position(0), replicas, barrier: None }
     }
 
     /// The stream is not settled until all transactions up to `xid` have ended. `xid` was assigned after the stream's start
@@ -77,7 +61,7 @@ impl Visibility {
         self.barrier = Some(Barrier { xid, position: Position(0), has_ended: false });
     }
 
-    pub fn handle_snapshot(&mut self, snapshot: Snapshot) {
+    pub(super) fn handle_snapshot(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
     }
 
@@ -90,35 +74,14 @@ impl Visibility {
             barrier.position = end_of_log;
         }
         self.inspected = end_of_log;
+        self.replicas.handle_logged(end_of_log);
         self.handle_snapshot(snapshot);
     }
 
-    pub fn handle_replica(&mut self, now: MonoTime, index: usize, replayed: Position) {
-        let replica = &mut self.replicas[index];
-        // The goal follows the log during the stall, and stays where it was when the replica resumes.
-        if replica.goal.is_some() && now.since(replica.advanced_at) > STALL_US {
-            replica.goal = Some(self.inspected);
-        }
-        if replayed > replica.replayed || replayed >= self.inspected {
-            replica.advanced_at = now;
-        }
-        replica.replayed = replayed;
-    }
-
     /// The oldest transaction that was open when the stream began, and that keeps it from settling.
-    pub fn awaited_xid(&self) -> Option<u32> {
+    pub(super) fn awaited_xid(&self) -> Option<u32> {
         let is_settling = self.barrier.as_ref().is_some_and(|barrier| !barrier.has_ended);
         if is_settling { self.snapshot.as_ref().map(|snapshot| snapshot.xmin as u32) } else { None }
-    }
-
-    /// Have keys been deleted without this replica?
-    pub fn is_left_behind(&self, index: usize) -> bool {
-        self.replicas[index].goal.is_some()
-    }
-
-    /// Has a replica that was left behind caught up? Its readers may have stored old rows until then.
-    pub fn needs_replay(&self) -> bool {
-        self.replicas.iter().any(|replica| replica.goal.is_some_and(|goal| replica.replayed >= goal))
     }
 
     /// `commit` is the start of the transaction's commit record. Leaves stalled replicas behind.
@@ -126,46 +89,30 @@ impl Visibility {
         if !self.snapshot.as_ref().is_some_and(|snapshot| snapshot.has_ended(xid)) {
             return Some(Obstacle::Primary);
         }
-        self.lagging_replica(now, Position(commit.0.saturating_add(1))).map(Obstacle::Replica)
+        self.replicas.lagging(now, &Position(commit.0.saturating_add(1))).map(Obstacle::Replica)
     }
 
     /// May a purge replace the log before the stream's start? Leaves stalled replicas behind.
     pub(super) fn is_settled(&mut self, now: MonoTime) -> bool {
         match self.barrier {
             None => true,
-            Some(Barrier { has_ended, position, .. }) => has_ended && self.lagging_replica(now, position).is_none(),
+            Some(Barrier { has_ended, position, .. }) => has_ended && self.replicas.lagging(now, &position).is_none(),
         }
     }
 
     /// The position that a checkpoint may claim, once the keys before `streamed` are deleted.
     pub(super) fn reached(&self, streamed: Position) -> Option<Position> {
-        if self.replicas.iter().any(|replica| replica.goal.is_some()) {
-            return None;
-        }
-        let limits = self.replicas.iter().map(|replica| replica.replayed).chain([self.inspected]);
+        let limits = self.replicas.replayed()?.copied().chain([self.inspected]);
         let reached = limits.fold(streamed, Position::min);
         // Zero means that a server has not been asked yet.
         (reached > Position(0)).then_some(reached)
-    }
-
-    /// A replica that has not reached `position`.
-    fn lagging_replica(&mut self, now: MonoTime, position: Position) -> Option<usize> {
-        for (index, replica) in self.replicas.iter_mut().enumerate() {
-            if replica.replayed >= position || replica.goal.is_some() {
-                continue;
-            }
-            if now.since(replica.advanced_at) <= STALL_US {
-                return Some(index);
-            }
-            replica.goal = Some(self.inspected.max(position));
-        }
-        None
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replicas::STALL_US;
 
     fn snapshot(text: &str) -> Snapshot {
         Snapshot::parse(text).expect(text)
@@ -183,13 +130,13 @@ mod tests {
     fn a_settling_stream_waits_for_older_transactions_and_their_commits() {
         let mut visibility = Visibility::new(MonoTime(0), 1);
         visibility.settle_after(20);
-        visibility.handle_replica(MonoTime(0), 0, Position(100));
+        visibility.replicas.handle_replayed(MonoTime(0), 0, Position(100));
         visibility.handle_inspection(snapshot("19:25:19"), Position(100));
         assert!(!visibility.is_settled(MonoTime(0)));
         visibility.handle_inspection(snapshot("25:25:"), Position(200));
         assert!(!visibility.is_settled(MonoTime(0)));
         visibility.handle_inspection(snapshot("26:26:"), Position(300));
-        visibility.handle_replica(MonoTime(0), 0, Position(250));
+        visibility.replicas.handle_replayed(MonoTime(0), 0, Position(250));
         assert!(visibility.is_settled(MonoTime(0)));
         assert_eq!(visibility.reached(Position(400)), Some(Position(250)));
     }
@@ -201,8 +148,8 @@ mod tests {
         visibility.handle_inspection(snapshot("25:25:"), Position(200));
         assert!(visibility.is_settled(MonoTime(2 * STALL_US)));
         assert_eq!(visibility.reached(Position(200)), None);
-        visibility.handle_replica(MonoTime(3 * STALL_US), 0, Position(200));
-        assert!(visibility.needs_replay());
+        visibility.replicas.handle_replayed(MonoTime(3 * STALL_US), 0, Position(200));
+        assert!(visibility.replicas.needs_replay());
     }
 
     #[test]
@@ -211,16 +158,16 @@ mod tests {
         let mut visibility = Visibility::new(second(0), 1);
         visibility.handle_inspection(snapshot("9:9:"), Position(500));
         for time in 1..20 {
-            visibility.handle_replica(second(time), 0, Position(time));
+            visibility.replicas.handle_replayed(second(time), 0, Position(time));
             assert_eq!(visibility.obstacle(second(time), 8, Position(100)), Some(Obstacle::Replica(0)));
         }
         assert_eq!(visibility.obstacle(second(25), 8, Position(100)), None);
         assert_eq!(visibility.reached(Position(500)), None);
         visibility.handle_inspection(snapshot("9:9:"), Position(900));
-        visibility.handle_replica(second(30), 0, Position(600));
-        assert!(!visibility.needs_replay());
+        visibility.replicas.handle_replayed(second(30), 0, Position(600));
+        assert!(!visibility.replicas.needs_replay());
         visibility.handle_inspection(snapshot("9:9:"), Position(2000));
-        visibility.handle_replica(second(31), 0, Position(900));
-        assert!(visibility.needs_replay());
+        visibility.replicas.handle_replayed(second(31), 0, Position(900));
+        assert!(visibility.replicas.needs_replay());
     }
 }

@@ -27,6 +27,8 @@ pub struct Rule {
     allows_colons: bool,
     /// May the first purge delete keys that match no template?
     pub purges_other_keys: bool,
+    /// Has the user accepted a purge for each cascade that the log omits?
+    pub(crate) accepts_cascades: bool,
     pub(crate) digest: Digest,
 }
 
@@ -37,6 +39,7 @@ pub(crate) struct RuleText {
     pub(crate) prefixes: Vec<Located>,
     pub(crate) allows_colons: bool,
     pub(crate) purges_other_keys: bool,
+    pub(crate) accepts_cascades: bool,
 }
 
 impl Rule {
@@ -67,6 +70,7 @@ impl Rule {
             prefixes,
             allows_colons: text.allows_colons,
             purges_other_keys: text.purges_other_keys,
+            accepts_cascades: text.accepts_cascades,
             digest,
         })
     }

@@ -16,12 +16,14 @@ pub enum ColumnKind {
     Uuid,
     /// ISO 8601.
     Date,
-    /// `t` or `f`.
+    /// `f` or `0` is false.
     Boolean,
     /// `\x` and lower-case hexadecimal digits.
     Binary,
     /// The database's own text form.
     Other,
+    /// The source cannot supply the values.
+    Unsupported,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +68,9 @@ impl Spelling {
     /// The filters that the column allows, as the end of a sentence about the column.
     pub(super) fn new(kind: ColumnKind, filter: Option<Filter>) -> Result<Spelling, &'static str> {
         match (kind, &filter) {
+            (ColumnKind::Unsupported, _) => {
+                Err("has a type or character set that keys cannot use; add a generated column of text")
+            }
             (_, Some(Filter::Text))
             | (ColumnKind::Integer | ColumnKind::Text | ColumnKind::Uuid | ColumnKind::Date, None)
             | (ColumnKind::Text | ColumnKind::CaseInsensitiveText, Some(Filter::Lower))
@@ -76,7 +81,9 @@ impl Spelling {
             (ColumnKind::Integer | ColumnKind::Date, _) => Err("takes no filter"),
             (ColumnKind::Text, _) => Err("takes only the filter `lower`"),
             (ColumnKind::Uuid, _) => Err("takes only the filter `hex`"),
-            (ColumnKind::CaseInsensitiveText, _) => Err("ignores case, so it needs `lower`, in the application too"),
+            (ColumnKind::CaseInsensitiveText, _) => {
+                Err("ignores case, so it needs `lower`, in the application too; or `text` if keys have the stored case")
+            }
             (ColumnKind::PaddedText, _) => Err("is padded with spaces, so it needs `trim`, or `text` to keep them"),
             (ColumnKind::Boolean, _) => Err("needs a filter such as `bool:true/false`"),
             (ColumnKind::Binary, _) => Err("needs the filter `hex` or `uuid`"),
@@ -103,7 +110,7 @@ impl Spelling {
                 }
             }
             Some(Filter::Bool { when_true, when_false }) => {
-                let word = if value == b"t" { when_true } else { when_false };
+                let word = if matches!(value, b"f" | b"0") { when_false } else { when_true };
                 key.extend_from_slice(word.as_bytes());
             }
         }

@@ -3,6 +3,9 @@
 //!
 //! Each fault happens once. `RUSSET_INVALIDATOR_SECONDS` continues with random ones for that long.
 
+mod mysql;
+mod postgres;
+
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,12 +15,10 @@ use std::time::{Duration, Instant};
 
 use russet_core::base::{Rng, SLOTS, Slot};
 use russet_core::resp::client::{Reply, write_request};
-use russet_invalidator::postgres::parse_position;
 
-use super::postgres::{Postgres, Session};
-use super::{ITEM_RULE, ITEMS, Running, Setup};
+use super::session::Session;
+use super::{Database, Running, Setup};
 use crate::environment;
-use crate::server::signal;
 use crate::six::Six;
 use crate::wait::wait_until;
 
@@ -26,28 +27,35 @@ const ROWS: usize = 200;
 const PAUSE: Duration = Duration::from_millis(10);
 const OPTIONS: &[&str] = &["--appendonly", "no", "--cluster-node-timeout", "5000", "--cluster-failback", "no"];
 
-type Fault = fn(&mut Scene, &Workload);
+type Fault<D> = fn(&mut Scene<D>, &Workload);
+/// A row's new version, and a position behind its commit.
+type Commit = (u64, u64);
 
-const FAULTS: [(&str, Fault); 11] = [
-    ("stall the synchronous standby", Scene::stall_synchronous_standby),
-    ("promote a lagging replica", Scene::promote_lagging_replica),
-    ("kill the invalidator", Scene::kill_invalidator),
-    ("migrate slots", Scene::migrate_slots),
-    ("restart from an old file", Scene::restart_from_old_file),
-    ("stall the read replica", Scene::stall_read_replica),
-    ("crash the database", Scene::crash_database),
-    ("migrate a slot by keys", Scene::migrate_by_keys),
-    ("drop the slot", Scene::drop_slot),
-    ("fail the database over", Scene::fail_over_database),
-    ("kill a master", Scene::kill_master),
-];
+/// The standby acknowledges each commit before it becomes visible, and also serves fills.
+struct Pair<D> {
+    primary: D,
+    standby: D,
+}
 
-struct Scene {
+/// How the invalidator and the workload reach the two servers, whichever is the primary.
+struct Access<'a> {
+    url: String,
+    replicas: [String; 2],
+    rule: &'static str,
+    open_primary: &'a (dyn Fn() -> Session + Sync),
+    open_standby: &'a (dyn Fn() -> Session + Sync),
+    /// Reads the version of the row `?`.
+    read: &'static str,
+    /// Raises the version of a row.
+    write: &'a (dyn Fn(&mut Session, usize) -> Option<Commit> + Sync),
+}
+
+struct Scene<D> {
     invalidators: [Running; 2],
     setup: Setup,
     six: Six,
-    primary: Postgres,
-    standby: Postgres,
+    primary: D,
+    standby: D,
     rng: Rng,
 }
 
@@ -56,8 +64,10 @@ struct Scene {
 struct Workload {
     ports: Vec<u16>,
     is_over: AtomicBool,
-    /// For each row, its committed versions, each with a position behind its commit.
-    commits: Mutex<BTreeMap<usize, Vec<(u64, u64)>>>,
+    /// Locking this pauses the writer.
+    writer: Mutex<()>,
+    /// By row.
+    commits: Mutex<BTreeMap<usize, Vec<Commit>>>,
     commit_count: AtomicU64,
     /// The digests of the database's former identities, whose positions are not comparable with later ones.
     former_sources: Mutex<Vec<String>>,
@@ -155,18 +165,19 @@ impl Workload {
         }
     }
 
-    fn write(&self, session: &mut Session, row: usize) -> Option<()> {
-        let update = format!("UPDATE items SET version = version + 1 WHERE id = {row} RETURNING version");
-        let reply = session.try_ask(&format!("{update}; SELECT pg_current_wal_flush_lsn()"))?;
-        let (version, position) = reply.split_once('\n').expect("two lines");
-        let commit = (version.parse().expect("a version"), parse_position(position).expect("a position").0);
-        self.commits.lock().unwrap().entry(row).or_default().push(commit);
+    fn write(&self, access: &Access, session: &mut Session, row: usize) -> Option<()> {
+        let _writing = self.writer.lock().ok()?;
+        self.record(row, (access.write)(session, row)?);
         self.commit_count.fetch_add(1, SeqCst);
         Some(())
     }
 
+    fn record(&self, row: usize, commit: Commit) {
+        self.commits.lock().unwrap().entry(row).or_default().push(commit);
+    }
+
     /// Fills every key that is missing. A failure of the cache only ends that master's turn.
-    fn fill(&self, session: &mut Session) -> Option<()> {
+    fn fill(&self, access: &Access, session: &mut Session) -> Option<()> {
         for claim in self.claims() {
             let rows = claim.rows();
             let requests = rows.iter().map(|row| format!("CACHE.GET {} LEASE 1000", key(*row)));
@@ -175,7 +186,7 @@ impl Workload {
                 if let Reply::Array(reply) = reply
                     && let Some(token) = text(&reply[2])
                 {
-                    let version = session.try_ask(&format!("SELECT version FROM items WHERE id = {row}"))?;
+                    let version = session.try_ask(&access.read.replace('?', &row.to_string()))?;
                     fills.push(format!("CACHE.SET {} {version} TOKEN {token}", key(*row)));
                 }
             }
@@ -222,7 +233,16 @@ impl Workload {
     }
 }
 
-impl Scene {
+impl<D> Scene<D> {
+    const CACHE_FAULTS: [(&'static str, Fault<D>); 6] = [
+        ("promote a lagging replica", Scene::promote_lagging_replica),
+        ("kill the invalidator", Scene::kill_invalidator),
+        ("migrate slots", Scene::migrate_slots),
+        ("restart from an old file", Scene::restart_from_old_file),
+        ("migrate a slot by keys", Scene::migrate_by_keys),
+        ("kill a master", Scene::kill_master),
+    ];
+
     /// A master and its replica.
     fn any_shard(&mut self) -> (usize, usize) {
         let one = self.rng.below(3) as usize;
@@ -240,20 +260,6 @@ impl Scene {
 
     fn await_lag(&self, seconds: f64) {
         wait_until("the lag grows", || self.invalidators.iter().any(|running| running.metric("lag_seconds") > seconds));
-    }
-
-    fn stall_synchronous_standby(&mut self, _: &Workload) {
-        let receiver = self.standby.ask("SELECT pid FROM pg_stat_wal_receiver");
-        signal("STOP", &receiver);
-        self.await_lag(2.0);
-        signal("CONT", &receiver);
-    }
-
-    /// The lag exceeds the time after which the invalidator deletes without the replica.
-    fn stall_read_replica(&mut self, _: &Workload) {
-        self.standby.ask("SELECT pg_wal_replay_pause()");
-        self.await_lag(7.0);
-        self.standby.ask("SELECT pg_wal_replay_resume()");
     }
 
     fn promote_lagging_replica(&mut self, workload: &Workload) {
@@ -315,31 +321,21 @@ impl Scene {
         working.process.restart();
     }
 
-    fn drop_slot(&mut self, workload: &Workload) {
+    fn without_invalidators(&mut self, act: impl FnOnce(&mut Scene<D>)) {
         for running in &mut self.invalidators {
             running.process.kill();
         }
-        let drop_slot = "SELECT pg_drop_replication_slot('russet')";
-        wait_until("the slot is dropped", || Session::open(&self.primary).try_ask(drop_slot).is_some());
-        workload.await_commits(30);
+        act(self);
         for running in &mut self.invalidators {
             running.process.restart();
         }
     }
 
-    fn crash_database(&mut self, _: &Workload) {
-        self.primary.stop("QUIT");
-        self.primary.restart();
-    }
-
-    fn fail_over_database(&mut self, workload: &Workload) {
+    /// Precedes a failover of the database.
+    fn retire_source(&mut self, workload: &Workload) {
         let (master, _) = self.any_shard();
         let source = self.claim(master).checkpoint().expect("a checkpoint").source;
         workload.former_sources.lock().unwrap().push(source);
-        self.primary.stop("QUIT");
-        self.standby.ask("SELECT pg_promote()");
-        std::mem::swap(&mut self.primary, &mut self.standby);
-        self.standby.follow(&self.primary);
     }
 
     /// Waits until the next fault finds a healthy deployment, and hits have been verified since this one.
@@ -355,6 +351,10 @@ impl Scene {
             self.six.until_all_know(replica, master);
         }
         workload.await_commits(10);
+        self.verify_hits(workload);
+    }
+
+    fn verify_hits(&self, workload: &Workload) {
         self.setup.catch_up();
         let goal = workload.verified_hits.load(SeqCst) + 2 * ROWS as u64;
         wait_until("hits are verified", || workload.verified_hits.load(SeqCst) >= goal);
@@ -370,23 +370,13 @@ impl Drop for Ending<'_> {
     }
 }
 
-#[test]
-fn no_hit_is_stale_behind_the_checkpoints() {
-    let Some(primary) = Postgres::start() else { return };
-    primary.ask(ITEMS);
-    primary.append("postgresql.conf", "synchronous_standby_names = 'standby'\nwal_retrieve_retry_interval = 200\n");
-    let standby = primary.standby();
-    primary.ask("SELECT pg_reload_conf()");
+fn run<D: Database>(Pair { primary, standby }: Pair<D>, access: &Access, database_faults: &[(&'static str, Fault<D>)]) {
+    let faults = [database_faults, &Scene::CACHE_FAULTS].concat();
     let six = Six::start_with(OPTIONS);
-    let hosts = format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", primary.port, standby.port);
-    let replicas = [primary.url("postgres"), standby.url("postgres")];
-    let file = format!(
-        "database = '{hosts}'\nreplicas = {replicas:?}\ncache = {:?}\n{ITEM_RULE}",
-        six.ports().iter().map(u16::to_string).collect::<Vec<_>>()
-    );
-    let setup = Setup::new(&primary, &file);
-    let opener = |role: &str| Session::opener(&primary, format!("{hosts}?target_session_attrs={role}"));
-    let (writer, reader, replica_reader) = (opener("primary"), opener("primary"), opener("standby"));
+    let nodes: Vec<String> = six.ports().iter().map(u16::to_string).collect();
+    let Access { url, replicas, rule, .. } = access;
+    let setup =
+        Setup::new(&primary, &format!("database = '{url}'\nreplicas = {replicas:?}\ncache = {nodes:?}\n{rule}"));
     let workload = &Workload { ports: six.ports(), ..Workload::default() };
     let seed = environment::number("RUSSET_INVALIDATOR_SEED", 1);
     let duration = Duration::from_secs(environment::number("RUSSET_INVALIDATOR_SECONDS", 0));
@@ -397,10 +387,11 @@ fn no_hit_is_stale_behind_the_checkpoints() {
         let mut scene = Scene { invalidators, setup, six, primary, standby, rng: Rng::new(seed) };
         let _ending = Ending(workload);
         let mut rng = Rng::new(seed);
-        threads
-            .spawn(move || workload.repeat(writer, |session| workload.write(session, rng.below(ROWS as u64) as usize)));
-        threads.spawn(move || workload.repeat(reader, |session| workload.fill(session)));
-        threads.spawn(move || workload.repeat(replica_reader, |session| workload.fill(session)));
+        let write = move |session: &mut Session| workload.write(access, session, rng.below(ROWS as u64) as usize);
+        threads.spawn(move || workload.repeat(access.open_primary, write));
+        for open in [access.open_primary, access.open_standby] {
+            threads.spawn(move || workload.repeat(open, |session| workload.fill(access, session)));
+        }
         threads.spawn(|| {
             while !workload.is_over.load(SeqCst) {
                 workload.verify();
@@ -410,8 +401,8 @@ fn no_hit_is_stale_behind_the_checkpoints() {
         let started_at = Instant::now();
         let mut count = 0;
         scene.recover(workload);
-        while count < FAULTS.len() || started_at.elapsed() < duration {
-            let (name, fault) = *FAULTS.get(count).unwrap_or(&FAULTS[scene.rng.below(FAULTS.len() as u64) as usize]);
+        while count < faults.len() || started_at.elapsed() < duration {
+            let (name, fault) = *faults.get(count).unwrap_or(&faults[scene.rng.below(faults.len() as u64) as usize]);
             println!("{:.0?}: {name}", started_at.elapsed());
             fault(&mut scene, workload);
             scene.recover(workload);

@@ -1,15 +1,17 @@
-//! Where and how to connect: a URL as libpq reads it, completed by libpq's environment variables and password file.
+//! Where and how to connect: a URL, completed by environment variables.
+//!
+//! PostgreSQL's URL is read as libpq reads it. That of MySQL has the same form, with the option names of its client.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use percent_encoding::percent_decode_str;
 
-const DEFAULT_PORT: u16 = 5432;
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
-const INVALID: &str = "expected postgres://[USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]]/DATABASE[?NAME=VALUE&...]";
+const INVALID: &str = "expected postgres:// or mysql://, and then \
+                       [USER[:PASSWORD]@]HOST[:PORT][,HOST[:PORT]]/DATABASE[?NAME=VALUE&...]";
 /// The supported parameters, and the variables that supply them if the URL does not.
-const PARAMETERS: [(&str, &str); 12] = [
+const LIBPQ_PARAMETERS: [(&str, &str); 12] = [
     ("host", "PGHOST"),
     ("port", "PGPORT"),
     ("dbname", "PGDATABASE"),
@@ -23,12 +25,30 @@ const PARAMETERS: [(&str, &str); 12] = [
     ("channel_binding", "PGCHANNELBINDING"),
     ("connect_timeout", "PGCONNECT_TIMEOUT"),
 ];
+/// The options of MySQL's client, and libpq's names for them.
+const MYSQL_PARAMETERS: [(&str, &str); 6] = [
+    ("ssl-mode", "sslmode"),
+    ("ssl-ca", "sslrootcert"),
+    ("ssl-cert", "sslcert"),
+    ("ssl-key", "sslkey"),
+    ("socket", "host"),
+    ("connect-timeout", "connect_timeout"),
+];
 /// The invalidator chooses these itself.
 const IGNORED_PARAMETERS: [&str; 2] = ["application_name", "target_session_attrs"];
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    Postgres,
+    /// MariaDB too.
+    Mysql,
+}
+
 #[derive(Clone)]
 pub struct Target {
+    pub protocol: Protocol,
     pub hosts: Vec<Host>,
+    /// A URL of MySQL need not name one.
     pub database: String,
     pub user: String,
     pub password: Option<String>,
@@ -43,7 +63,7 @@ pub struct Target {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// A hostname, an IP address, or the directory of a Unix socket.
+    /// A hostname, an IP address, or the path of a Unix socket. For PostgreSQL, that is the socket's directory.
     pub name: String,
     pub port: u16,
 }
@@ -61,8 +81,13 @@ impl Target {
     /// # Errors
     /// The cause, which quotes no part of the URL that could be a password.
     pub fn parse(url: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Target, String> {
-        let mut parameters = parameters_of(url)?;
-        for (name, variable_name) in PARAMETERS {
+        let (protocol, rest) = match url.split_once("://") {
+            Some(("postgres" | "postgresql", rest)) => (Protocol::Postgres, rest),
+            Some(("mysql" | "mariadb", rest)) => (Protocol::Mysql, rest),
+            _ => return Err(INVALID.to_owned()),
+        };
+        let mut parameters = parameters_of(protocol, rest)?;
+        for &(name, variable_name) in protocol.variables() {
             if !parameters.contains_key(name) {
                 parameters.extend(variable(variable_name).map(|value| (name, value)));
             }
@@ -71,19 +96,22 @@ impl Target {
         if parameters.get("channel_binding").is_some_and(|binding| binding == "require") {
             return Err("channel_binding=require is not supported; use sslmode=verify-full instead".to_owned());
         }
-        let user = parameters.remove("user").ok_or("the URL names no user, and PGUSER is not set")?;
+        let user = parameters.remove("user").ok_or("the URL names no user")?;
         let timeout = parameters.get("connect_timeout").map(|seconds| seconds.parse::<u16>());
-        let timeout_seconds = match timeout.transpose().map_err(|_| "connect_timeout must be a number of seconds")? {
+        let timeout_seconds = match timeout.transpose().map_err(|_| "the timeout must be a number of seconds")? {
             None | Some(0) => DEFAULT_TIMEOUT_SECONDS,
             Some(seconds) => seconds.into(),
         };
+        let ports = parameters.get("port").map_or("", |port| port);
+        let default_database = if protocol == Protocol::Postgres { user.clone() } else { String::new() };
         Ok(Target {
-            hosts: parse_hosts(parameters.get("host").ok_or(INVALID)?, parameters.get("port").map_or("", |port| port))?,
-            database: parameters.remove("dbname").unwrap_or_else(|| user.clone()),
+            protocol,
+            hosts: parse_hosts(protocol, parameters.get("host").ok_or(INVALID)?, ports)?,
+            database: parameters.remove("dbname").unwrap_or(default_database),
             user,
             password: parameters.remove("password"),
             passfile: parameters.remove("passfile"),
-            ssl_mode: parameters.get("sslmode").map(|mode| parse_ssl_mode(mode)).transpose()?,
+            ssl_mode: parameters.get("sslmode").map(|mode| parse_ssl_mode(protocol, mode)).transpose()?,
             root_certificate: parameters.remove("sslrootcert"),
             certificate: parameters.remove("sslcert"),
             key: parameters.remove("sslkey"),
@@ -102,6 +130,23 @@ impl Target {
     }
 }
 
+impl Protocol {
+    fn variables(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Protocol::Postgres => &LIBPQ_PARAMETERS,
+            Protocol::Mysql => &[("password", "MYSQL_PWD")],
+        }
+    }
+
+    /// The names in a URL's query, each with libpq's name for it.
+    fn parameters(self) -> Vec<(&'static str, &'static str)> {
+        match self {
+            Protocol::Postgres => LIBPQ_PARAMETERS.map(|(name, _)| (name, name)).to_vec(),
+            Protocol::Mysql => MYSQL_PARAMETERS.to_vec(),
+        }
+    }
+}
+
 impl Host {
     pub fn is_socket(&self) -> bool {
         self.name.starts_with('/')
@@ -115,8 +160,8 @@ impl fmt::Display for Host {
     }
 }
 
-fn parameters_of(url: &str) -> Result<BTreeMap<&'static str, String>, String> {
-    let Some(("postgres" | "postgresql", rest)) = url.split_once("://") else { return Err(INVALID.to_owned()) };
+/// `rest` follows the URL's scheme. The result has libpq's names.
+fn parameters_of(protocol: Protocol, rest: &str) -> Result<BTreeMap<&'static str, String>, String> {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     // Split at the last @, so that no part of an unescaped password ends up in the host, which appears in messages.
     let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -129,12 +174,13 @@ fn parameters_of(url: &str) -> Result<BTreeMap<&'static str, String>, String> {
     if ports.contains(|letter| letter != ',') {
         pairs.push(("port", &ports));
     }
+    let parameters = protocol.parameters();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if let Some((known, _)) = PARAMETERS.iter().find(|(known, _)| *known == name) {
-            pairs.push((known, value));
+        if let Some((_, libpq_name)) = parameters.iter().find(|(known, _)| *known == name) {
+            pairs.push((libpq_name, value));
         } else if !IGNORED_PARAMETERS.contains(&name) {
-            let known = PARAMETERS.map(|(name, _)| name).join(", ");
+            let known = parameters.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
             return Err(format!("the URL's query may have only {known}; write a ? in a password as %3F"));
         }
     }
@@ -153,22 +199,24 @@ fn split_port(text: &str) -> (&str, &str) {
 }
 
 /// There is one port for each host, or one for all.
-fn parse_hosts(names: &str, ports: &str) -> Result<Vec<Host>, String> {
+fn parse_hosts(protocol: Protocol, names: &str, ports: &str) -> Result<Vec<Host>, String> {
+    let default_port = if protocol == Protocol::Postgres { 5432 } else { 3306 };
     let parse_host = |(name, port): (&str, &str)| {
-        let port = if port.is_empty() { DEFAULT_PORT } else { port.parse().map_err(|_| INVALID)? };
+        let port = if port.is_empty() { default_port } else { port.parse().map_err(|_| INVALID)? };
         if name.is_empty() { Err(INVALID.to_owned()) } else { Ok(Host { name: name.to_owned(), port }) }
     };
     names.split(',').zip(ports.split(',').cycle()).map(parse_host).collect()
 }
 
-fn parse_ssl_mode(mode: &str) -> Result<SslMode, &'static str> {
-    match mode {
-        "disable" => Ok(SslMode::Disable),
-        "allow" | "prefer" => Ok(SslMode::Prefer),
-        "require" => Ok(SslMode::Require),
-        "verify-ca" => Ok(SslMode::VerifyCa),
-        "verify-full" => Ok(SslMode::VerifyFull),
-        _ => Err("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
+fn parse_ssl_mode(protocol: Protocol, mode: &str) -> Result<SslMode, &'static str> {
+    match (protocol, mode.to_ascii_lowercase().as_str()) {
+        (Protocol::Postgres, "disable") | (Protocol::Mysql, "disabled") => Ok(SslMode::Disable),
+        (Protocol::Postgres, "allow" | "prefer") | (Protocol::Mysql, "preferred") => Ok(SslMode::Prefer),
+        (Protocol::Postgres, "require") | (Protocol::Mysql, "required") => Ok(SslMode::Require),
+        (Protocol::Postgres, "verify-ca") | (Protocol::Mysql, "verify_ca") => Ok(SslMode::VerifyCa),
+        (Protocol::Postgres, "verify-full") | (Protocol::Mysql, "verify_identity") => Ok(SslMode::VerifyFull),
+        (Protocol::Postgres, _) => Err("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"),
+        (Protocol::Mysql, _) => Err("ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY"),
     }
 }
 
@@ -215,6 +263,17 @@ mod tests {
     }
 
     #[test]
+    fn a_url_of_mysql_has_the_names_of_its_client() {
+        let environment = |name: &str| Some(name.to_owned());
+        let target = Target::parse("mysql://app@one,two:7/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem", environment).unwrap();
+        assert_eq!(hosts(&target), ["one:3306", "two:7"]);
+        assert_eq!((target.ssl_mode, target.root_certificate.as_deref()), (Some(SslMode::VerifyCa), Some("ca.pem")));
+        assert_eq!((target.password.as_deref(), target.certificate), (Some("MYSQL_PWD"), None));
+        let target = Target::parse("mariadb://app@localhost?socket=/run/mysqld/mysqld.sock", environment).unwrap();
+        assert!(target.hosts[0].is_socket() && target.database.is_empty());
+    }
+
+    #[test]
     fn an_error_never_quotes_the_password() {
         for url in [
             "mongodb://u:secret@h/d",
@@ -224,6 +283,8 @@ mod tests {
             "postgres://u:secret@h/d?sslmode=secret",
             "postgres://u:secret@h/d?channel_binding=require",
             "postgres://:secret@h/d",
+            "mysql://u:secret@h/d?sslmode=require",
+            "mysql://u:secret@h/d?ssl-mode=secret",
         ] {
             let error = Target::parse(url, |_| None).err().expect(url);
             assert!(!error.contains("secret"), "{error}");

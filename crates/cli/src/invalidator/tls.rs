@@ -1,20 +1,19 @@
-//! TLS towards PostgreSQL, with the meaning that libpq gives to `sslmode`.
+//! TLS towards a database, with the meaning that libpq gives to `sslmode`. The modes of MySQL mean the same.
 
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use russet_invalidator::postgres::{Host, SslMode, Target};
+use russet_invalidator::target::{Host, Protocol, SslMode, Target};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::login::file_or_default;
-use crate::admin::{Result, bail};
+use crate::admin::{Result, Stream, bail};
 use crate::config::{Config, Text};
 use crate::reactor::TlsSettings;
 use crate::tls::{system_certificates, with_sni};
@@ -37,16 +36,22 @@ impl Tls {
             Some(SslMode::Disable) => return Ok(None),
             // Anyone can obtain a certificate from a public CA, so the name must be verified.
             _ if uses_system_roots => SslMode::VerifyFull,
+            // MySQL's client takes a CA for the wish to verify the server.
+            None if target.protocol == Protocol::Mysql && target.root_certificate.is_some() => SslMode::VerifyCa,
             mode => mode.unwrap_or(SslMode::Prefer),
+        };
+        let file = |parameter: &Option<String>, libpq_default: &str| match target.protocol {
+            Protocol::Postgres => file_or_default(parameter.as_deref(), libpq_default),
+            Protocol::Mysql => parameter.as_ref().map(PathBuf::from),
         };
         let text = |path: PathBuf| Text(path.into_os_string().into_vec());
         let mut config = Config::default();
-        if let Some(certificate) = file_or_default(target.certificate.as_deref(), ".postgresql/postgresql.crt") {
-            let key = file_or_default(target.key.as_deref(), ".postgresql/postgresql.key");
-            config.tls_key_file = text(key.ok_or("a client certificate needs sslkey".to_owned())?);
+        if let Some(certificate) = file(&target.certificate, ".postgresql/postgresql.crt") {
+            let key = file(&target.key, ".postgresql/postgresql.key");
+            config.tls_key_file = text(key.ok_or("a client certificate needs the file of its key".to_owned())?);
             config.tls_cert_file = text(certificate);
         }
-        let root = file_or_default(target.root_certificate.as_deref(), ".postgresql/root.crt");
+        let root = file(&target.root_certificate, ".postgresql/root.crt");
         let verifies_server = root.is_some();
         let client = match root {
             _ if uses_system_roots => {
@@ -58,7 +63,8 @@ impl Tls {
                 if mode == SslMode::VerifyFull { settings.client_of_named_server()? } else { settings.client()? }
             }
             None if mode >= SslMode::VerifyCa => {
-                bail!("this sslmode needs sslrootcert: the file of a CA certificate, or `system`");
+                let parameter = if target.protocol == Protocol::Postgres { "sslrootcert" } else { "ssl-ca" };
+                bail!("this TLS mode needs {parameter}: the file of a CA certificate, or `system`");
             }
             None => {
                 let mut client = Arc::unwrap_or_clone(TlsSettings::read(&config)?.client()?);
@@ -70,7 +76,7 @@ impl Tls {
         Ok(Some(Tls { mode, verifies_server, connector: with_sni(client) }))
     }
 
-    pub(super) async fn connect(&self, host: &Host, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn connect<S: Stream>(&self, host: &Host, stream: S) -> io::Result<TlsStream<S>> {
         let name = ServerName::try_from(host.name.clone());
         self.connector.connect(name.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?, stream).await
     }
