@@ -87,11 +87,11 @@ relay:
     annotations: {}
 
 invalidator:
-  # Runs `russet invalidator`, which deletes cached keys when their rows change in PostgreSQL.
+  # Runs `russet invalidator`, which deletes cached keys when their rows change in a database.
   enabled: false
   # Its file, without `cache` and `master_name`, and without passwords; see docs/applications/invalidator.md.
   config: ""
-  # A Secret whose keys become its environment, such as PGPASSWORD.
+  # A Secret whose keys become its environment, such as PGPASSWORD or MYSQL_PWD.
   existingSecret: ""
   # One works, and the others wait.
   replicas: 2
