@@ -12,6 +12,7 @@ use crate::admin::{Error, ErrorKind, Fault, Result, Stream};
 use crate::base::disk::reason;
 
 const CHUNK_BYTES: usize = 128 << 10;
+const CLOSED: &str = "the database closed the connection";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of a stream. The server may send nothing while it works through a large transaction.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -56,8 +57,9 @@ impl Socket {
         }
         self.input.reserve(CHUNK_BYTES);
         match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
-            Ok(Ok(0)) => Err(self.failure("the database closed the connection")),
+            Ok(Ok(0)) => Err(self.failure(CLOSED)),
             Ok(Ok(count)) => Ok(count),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.failure(CLOSED)),
             Ok(Err(error)) => Err(self.io_error(&error)),
             Err(_) => Err(self.failure(&format!("no reply within {} s", self.timeout.as_secs()))),
         }

@@ -10,8 +10,9 @@ use crate::Digest;
 use crate::rules::{BoundRule, Rule};
 use crate::source::{Position, Sample, Session};
 
-/// These engines keep their rows on this server, and in no other table.
-const ENGINES: [&str; 4] = ["innodb", "myisam", "aria", "rocksdb"];
+/// These engines keep their rows on this server, and share them with no other table. A write to a MyISAM table can be
+/// logged under the name of a MERGE table.
+const ENGINES: [&str; 3] = ["innodb", "aria", "rocksdb"];
 
 #[derive(PartialEq, Eq)]
 pub struct Catalog {
@@ -94,7 +95,7 @@ impl Catalog {
             Some(Defect::Denied) => Err(format!("the table {name} does not exist, or the user may not read it")),
             Some(Defect::View) => Err(format!("{name} is a view; name the tables that it reads")),
             Some(Defect::Engine(engine)) => {
-                Err(format!("{name} has the engine {engine}, whose changes the log may lack"))
+                Err(format!("{name} has the engine {engine}, whose changes the log may lack; convert it to InnoDB"))
             }
             Some(Defect::OldTimes) => {
                 Err(format!("{name} has times in the format of MariaDB 5.3; rebuild it with ALTER TABLE … FORCE"))

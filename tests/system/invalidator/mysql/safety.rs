@@ -67,6 +67,10 @@ fn the_printed_sql_suffices_and_logins_work_as_in_the_client() {
     let heartbeat = "SET binlog_format = STATEMENT; INSERT INTO heartbeat VALUES (1)";
     assert_eq!(scene.deleted_by(&format!("GRANT SELECT ON heartbeat TO russet; {heartbeat}"), &keys), keys);
     assert_eq!(scene.deleted_by(&format!("GRANT TRIGGER ON heartbeat TO russet; {heartbeat}"), &keys), [""; 0]);
+
+    // A MERGE table could write these rows under its own name.
+    database.ask("ALTER TABLE items ENGINE = MyISAM; SET GLOBAL max_join_size = 5");
+    assert!(setup.findings().concat().contains("has the engine myisam"));
 }
 
 #[test]

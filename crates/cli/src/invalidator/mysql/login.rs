@@ -32,7 +32,8 @@ const COLLATION: u8 = 45;
 /// These override the server's defaults that would break the queries. An open transaction would fix MariaDB's snapshot
 /// position, and keep the metadata locks of the tables that were read.
 const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, autocommit = 1, sql_mode = '', sql_quote_show_create = 1, \
-                                sql_select_limit = 18446744073709551615, lock_wait_timeout = 10, time_zone = '+00:00'";
+                                sql_select_limit = 18446744073709551615, sql_big_selects = 1, \
+                                lock_wait_timeout = 10, time_zone = '+00:00'";
 
 /// The messages of `caching_sha2_password`. Those of the server follow this byte.
 const MORE_DATA: u8 = 0x01;
