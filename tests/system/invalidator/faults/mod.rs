@@ -25,6 +25,8 @@ use crate::wait::wait_until;
 const ROWS: usize = 200;
 /// The pace of the workload.
 const PAUSE: Duration = Duration::from_millis(10);
+/// On a loaded machine, all leases could expire while a reader queries every missing row first.
+const FILLS_PER_BATCH: usize = 20;
 const OPTIONS: &[&str] = &["--appendonly", "no", "--cluster-node-timeout", "5000", "--cluster-failback", "no"];
 
 type Fault<D> = fn(&mut Scene<D>, &Workload);
@@ -188,6 +190,9 @@ impl Workload {
                 {
                     let version = session.try_ask(&access.read.replace('?', &row.to_string()))?;
                     fills.push(format!("CACHE.SET {} {version} TOKEN {token}", key(*row)));
+                }
+                if fills.len() == FILLS_PER_BATCH {
+                    pipeline(claim.port, std::mem::take(&mut fills));
                 }
             }
             pipeline(claim.port, fills);
