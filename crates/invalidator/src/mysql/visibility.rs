@@ -155,7 +155,7 @@ impl Visibility {
                 && is_visible(mark)
                 && replayed.clone().all(|replayed| replayed.includes(&mark.gtids))
         };
-        std::iter::from_fn(|| self.marks.pop_front_if(&is_fit)).last()
+        std::iter::from_fn(|| self.marks.pop_front_if(is_fit)).last()
     }
 
     fn handle_commits(&mut self, commits: Commits) {
