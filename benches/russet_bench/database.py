@@ -1,4 +1,4 @@
-"""What the invalidator's benchmark needs from a database, and a session through that database's own client."""
+"""The interface of a database in the invalidator's benchmark, and a session through that database's own client."""
 
 import subprocess
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-//! What the driver needs from the decoder of a database's log, whatever the kind of database.
+//! The interface between the driver and the decoder of a database's log, whatever the kind of database.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::source::{Changes, Position};
 
 /// Turns one stream into changes, and holds each transaction back until all readers can see it.
 pub trait Follower {
-    /// What the primary's readers could see at one moment.
+    /// The transactions that the primary's readers could see at one moment.
     type Snapshot;
     /// How far a read replica has applied the log.
     type Progress: Progress;

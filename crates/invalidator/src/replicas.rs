@@ -68,7 +68,7 @@ impl<P: Progress> Replicas<P> {
         self.logged = logged;
     }
 
-    /// What each replica has applied. None while one of them is left behind.
+    /// The transactions that each replica has applied. None while one of them is left behind.
     pub(crate) fn replayed(&self) -> Option<impl Iterator<Item = &P> + Clone> {
         let is_complete = self.replicas.iter().all(|replica| replica.goal.is_none());
         is_complete.then(|| self.replicas.iter().map(|replica| &replica.replayed))

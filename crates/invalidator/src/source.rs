@@ -59,7 +59,7 @@ pub struct Changes {
     /// With these changes, those of all transactions before this position have been delivered. It never exceeds the
     /// newest sample.
     pub reached: Option<Position>,
-    /// What the source needs besides that position to resume there, without spaces. The checkpoints store it.
+    /// The text that the source needs besides that position to resume there, without spaces. The checkpoints store it.
     pub bookmark: String,
 }
 

@@ -1,4 +1,4 @@
-//! What the subcommands need from a kind of database. `postgres` and `mysql` implement it.
+//! The interface between the subcommands and a kind of database. `postgres` and `mysql` implement it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ pub(super) type Progress<P> = <<P as Primary>::Follower as Follower>::Progress;
 pub(super) trait Primary: Sized + 'static {
     /// The rules' tables.
     type Catalog: PartialEq;
-    /// What a read replica must share with the primary.
+    /// The identity and history that a read replica must share with the primary.
     type Lineage: Clone;
     type Follower: Follower;
     type Log: Log<Self>;

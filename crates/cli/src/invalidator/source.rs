@@ -32,7 +32,7 @@ struct Source<'a> {
     known_log: KnownLog,
 }
 
-/// What earlier probes have shown about the log of one [`Primary::history`].
+/// The bounds of the log, as observed under the same [`Primary::history`].
 #[derive(Default)]
 struct KnownLog {
     history: String,

@@ -1,4 +1,4 @@
-//! One stream of the log, with the tasks that read it and watch the read replicas.
+//! A stream of the log, with the tasks that read it and watch the read replicas.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

@@ -95,7 +95,7 @@ impl Progress {
         Some(Sample { position, unix_ms: self.finished_ms })
     }
 
-    /// That of the position which `advance` has returned.
+    /// The bookmark of the position that `advance` has returned.
     pub(super) fn bookmark(&self) -> &str {
         self.finished.as_ref().map_or("", |mark| &mark.bookmark)
     }

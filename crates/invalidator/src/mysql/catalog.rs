@@ -24,7 +24,7 @@ pub struct Catalog {
 pub(super) struct Table {
     pub(super) name: TableName,
     pub(super) defect: Option<Defect>,
-    /// Those that the rule's keys need.
+    /// The columns that the rule's keys need.
     pub(super) columns: Vec<Column>,
     pub(super) cascades: Vec<Cascade>,
     /// The parents whose own foreign keys the user may not read.
@@ -194,7 +194,7 @@ impl Table {
         }
     }
 
-    /// What decides how the log's events become keys and purges. The log itself shows every other change of the table.
+    /// The properties that decide how events become keys and purges. The log shows every other change of the table.
     fn fingerprint(&self, server: &Server) -> Vec<String> {
         let mut parts = vec![self.name.to_string(), (self.defect.is_none() && server.logs(&self.name)).to_string()];
         parts.extend(self.columns.iter().map(|column| format!("{} {}", column.name, column.declaration)));

@@ -68,7 +68,7 @@ pub(super) enum Body<'a> {
     Irrelevant,
 }
 
-/// What ends a transaction. MySQL widens the scope with `BEGIN` or `XA START`, and MariaDB states it with the GTID.
+/// The event that ends a transaction. MySQL chooses it with `BEGIN` or `XA START`, and MariaDB with the GTID.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     /// Its first statement.
@@ -134,7 +134,7 @@ mod kind {
     pub(super) const COMPRESSED_UPDATE_ROWS: u8 = 167;
     pub(super) const COMPRESSED_DELETE_ROWS: u8 = 168;
 
-    /// These change no row: a shutdown (3); the inputs of a later statement (5, 9, 11, 13, 14, 17); the text that has
+    /// Types without rows: a shutdown (3); the inputs of a later statement (5, 9, 11, 13, 14, 17); the text that has
     /// caused some rows (29, 160); lists of GTIDs (35, 163); Group Replication's own (36, 37); and notes about the file
     /// (161, 164).
     pub(super) const WITHOUT_ROWS: [u8; 15] = [3, 5, 9, 11, 13, 14, 17, 29, 160, 35, 163, 36, 37, 161, 164];

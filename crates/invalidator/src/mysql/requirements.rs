@@ -1,4 +1,4 @@
-//! What the invalidator needs from the database, and the SQL that provides it.
+//! The settings and grants that the invalidator needs, and the SQL that provides them.
 
 use std::collections::BTreeSet;
 

@@ -28,7 +28,7 @@ pub(super) struct LoggedColumn<'a> {
     /// Empty without the full metadata.
     pub(super) name: &'a [u8],
     pub(super) layout: Layout,
-    /// Those of an enum, each after its length.
+    /// The labels of an enum, each after its length.
     pub(super) labels: &'a [u8],
 }
 
@@ -69,7 +69,7 @@ pub(super) enum Layout {
     },
 }
 
-/// One changed row. Its values are as the log stores them.
+/// A changed row. Its values are as the log stores them.
 pub(super) enum Change<'r, 'a> {
     Insert { new: &'r [Value<'a>] },
     Update { old: &'r [Value<'a>], new: &'r [Value<'a>] },

@@ -1,4 +1,4 @@
-//! What the server says about itself.
+//! The server's variables, and the state of its binlog.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub const VARIABLES: [&str; 20] = [
 
 #[derive(Clone)]
 pub struct Server {
-    /// Those of [`VARIABLES`] that the server has.
+    /// The values of the [`VARIABLES`] that the server has.
     pub variables: BTreeMap<String, String>,
     /// As in `russet@%`.
     pub user: String,

@@ -26,7 +26,7 @@ pub(super) enum Statement {
     /// `COMMIT`, or the `ROLLBACK` of a transaction whose changes cannot be undone.
     End,
     XaStart,
-    /// These have the transaction's XID.
+    /// The steps after `XA START` have the transaction's XID.
     XaEnd(String),
     XaCommit(String),
     XaRollback(String),

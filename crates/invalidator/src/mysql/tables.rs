@@ -27,7 +27,7 @@ pub(super) struct Tables {
     logs_cascades: bool,
 }
 
-/// What the server has said about a table that a statement names.
+/// The kind of a table that a statement names, as the server has reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// Writing it changes no other table, except by foreign keys.

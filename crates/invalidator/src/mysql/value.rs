@@ -12,7 +12,7 @@ use crate::rules::ColumnKind;
 /// A decimal is stored in groups of nine digits.
 const GROUP_DIGITS: u8 = 9;
 
-/// What a column's bytes mean. The catalog states it, because MySQL and MariaDB differ in how their logs do.
+/// The meaning of a column's bytes. The catalog states it, because MySQL and MariaDB differ in how their logs do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Signed,

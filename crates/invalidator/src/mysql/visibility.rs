@@ -13,7 +13,7 @@ use crate::source::Position;
 /// The length of `marks`. Beyond it, the newest mark is replaced.
 const MARKS_MAX: usize = 1024;
 
-/// What the primary's readers could see at one moment.
+/// The transactions that the primary's readers could see at one moment.
 pub enum Snapshot {
     Mysql {
         /// `gtid_executed`.
@@ -44,7 +44,7 @@ pub(super) struct Visibility {
     snapshot: Option<Snapshot>,
     /// MariaDB has committed the transactions before this position.
     committed: Option<Position>,
-    /// The position of these holds once another group has been committed.
+    /// A report whose position becomes reliable once another group has been committed.
     doubtful: Option<Commits>,
     /// The catalog was read after the log had reached this position, and showed no change.
     inspected: Position,

@@ -29,7 +29,7 @@ const CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
     .union(CapabilityFlags::CLIENT_PLUGIN_AUTH_LENENC_CLIENT_DATA);
 /// `utf8mb4_general_ci`.
 const COLLATION: u8 = 45;
-/// These override the server's defaults that would break the queries. An open transaction would fix MariaDB's snapshot
+/// Settings that override defaults which would break the queries. An open transaction would fix MariaDB's snapshot
 /// position, and keep the metadata locks of the tables that were read.
 const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, autocommit = 1, sql_mode = '', sql_quote_show_create = 1, \
                                 sql_select_limit = 18446744073709551615, sql_big_selects = 1, \
@@ -41,7 +41,7 @@ const KEY_REQUEST: u8 = 0x02;
 const FAST_PATH_SUCCEEDED: u8 = 0x03;
 const PASSWORD_NEEDED: u8 = 0x04;
 
-/// One login's exchange about the password.
+/// The state of the password exchange during a login.
 struct Exchange<'a> {
     host: &'a Host,
     password: Vec<u8>,

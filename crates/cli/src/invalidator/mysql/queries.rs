@@ -1,4 +1,4 @@
-//! What the invalidator asks MySQL and MariaDB. No query changes anything.
+//! The invalidator's queries for MySQL and MariaDB. No query changes anything.
 
 use std::collections::BTreeMap;
 

@@ -202,7 +202,7 @@ impl Primary for Control {
         Ok(self.fix_start().await?.0)
     }
 
-    /// This covers asynchronous commits too. The commit of an empty transaction follows the position.
+    /// The position covers asynchronous commits too. The commit of an empty transaction follows it.
     async fn mark_commits(&mut self) -> Result<Position> {
         let [position, _] = self.connection.values("SELECT pg_current_wal_insert_lsn(), pg_current_xact_id()").await?;
         parse_position(&position).ok_or_else(|| self.unexpected())
@@ -241,7 +241,7 @@ impl Control {
         parse_position(&position).zip(xid.parse().ok()).ok_or_else(|| self.unexpected())
     }
 
-    /// This waits for all transactions that are writing.
+    /// The creation waits for all transactions that are writing.
     async fn create_slot(&mut self, name: &str) -> Result<()> {
         let timeout = std::mem::replace(&mut self.connection.socket.timeout, Duration::MAX);
         let sql = format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", escape_literal(name));

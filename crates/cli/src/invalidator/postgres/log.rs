@@ -54,7 +54,7 @@ pub(super) fn start_command(settings: &Settings, from: Position) -> String {
     )
 }
 
-/// This continues while reading pauses, so that the server keeps the stream open.
+/// Confirmations continue while reading pauses, so that the server keeps the stream open.
 pub(super) async fn confirm(driver: Rc<Driver>, mut socket: Socket) -> Error {
     loop {
         let update = status_update(driver.engine.borrow().confirmed());
